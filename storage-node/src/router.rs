@@ -16,6 +16,7 @@ pub mod cursor;
 pub mod in_flight;
 pub mod key_scan;
 mod known_leaders;
+mod last_keys;
 mod leader;
 pub mod limits;
 pub mod local;

@@ -28,6 +28,7 @@ use state_machine::json::projection::Projection;
 use state_machine::memory::MemoryState;
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
+use state_machine::partition::ItemLayout;
 use state_machine::partition::execution::{Evaluator, WriteRequest};
 use state_machine::partition::read::{Clocks, read_key, scan_page};
 use state_machine::partition::{Descriptor, PartitionState};
@@ -236,6 +237,7 @@ fn owned() -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 

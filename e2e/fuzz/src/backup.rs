@@ -11,7 +11,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use placement::ClusterId;
 use prost::Message as _;
-use proto::v1::{BackupBucket, BackupFile, BackupFooter};
+use proto::v1::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
 
 const HEADER: [u8; 26] = *b"TRILITHB\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
@@ -55,11 +55,10 @@ fn block(plain_length: u32, stored: &[u8]) -> Vec<u8> {
     block
 }
 
-/// The last block of a file whose only bucket has these blocks.
-fn footer(blocks: &[u8]) -> Vec<u8> {
+/// The last block of a file whose only bucket has one block.
+fn footer(only: &[u8]) -> Vec<u8> {
     let bucket = BackupBucket {
-        offset: HEADER.len() as u64,
-        bytes: blocks.len() as u64,
+        blocks: vec![BackupBlock { number: 0, offset: HEADER.len() as u64, bytes: only.len() as u64 }],
         sha256: Bytes::from_static(&[0; 32]),
         ..BackupBucket::default()
     };

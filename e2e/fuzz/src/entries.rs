@@ -13,6 +13,7 @@ use state_machine::LogPosition;
 use state_machine::engine::{StateEngine, StateView};
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
+use state_machine::partition::ItemLayout;
 use state_machine::partition::{CommandResult, Descriptor, PartitionState};
 use storage_node::raft::entry::decode_entry;
 use storage_node::raft::type_config::Entry;
@@ -59,6 +60,7 @@ fn initial_descriptor() -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 

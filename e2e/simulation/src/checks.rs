@@ -14,6 +14,7 @@ use state_machine::item::StoredItem;
 use state_machine::keys;
 use state_machine::meta::MetaState;
 use state_machine::partition::expiry;
+use state_machine::partition::layout::SHARED_BUCKET;
 use storage_node::raft::Group;
 use storage_node::raft::health::Health;
 use storage_node::raft::raft_state_machine::applied_in;
@@ -191,7 +192,8 @@ fn number_at(sites: &[Rc<Site>], moment: &Moment, table: u32, key: &str) -> anyh
         members.find(|member| member.node == *node)?.saver.pinned_state(&moment.id)
     });
     let Some(state) = state else { return Ok(None) };
-    let stored = match state.get(&keys::item(TableId(table), bucket, key.as_bytes())) {
+    let read = |place| state.get(&keys::item(TableId(table), place, key.as_bytes())).transpose();
+    let stored = match [bucket, SHARED_BUCKET].into_iter().find_map(read).transpose() {
         Err(error) if error.is_damage() => return Ok(None),
         stored => stored?,
     };
@@ -279,7 +281,9 @@ fn check_pages(contents: &Contents) -> anyhow::Result<()> {
         let Some(((table, bucket, _), (key, number))) = keys::split(page).zip(keys::parse_page(page)) else {
             continue;
         };
-        let item = contents.get(&keys::item(table, bucket, key)[..]);
+        let item = [bucket, SHARED_BUCKET]
+            .into_iter()
+            .find_map(|place| contents.get(&keys::item(table, place, key)[..]));
         let item = item.map(|item| StoredItem::decode(Bytes::copy_from_slice(item))).transpose()?;
         let count = item.as_ref().map_or(0, StoredItem::page_count);
         ensure!(

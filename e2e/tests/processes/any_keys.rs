@@ -1,6 +1,9 @@
 //! Tests transactions over any keys, and the Redis databases that SELECT creates.
 
-use anyhow::ensure;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use anyhow::{bail, ensure};
 use e2e::redis::{Connection, Reply};
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
@@ -87,5 +90,87 @@ async fn copy_accepts_only_the_selected_database() -> anyhow::Result<()> {
             );
         }
     }
+    cluster.finish()
+}
+
+/// All keys of a SCAN whose pages come from the nodes in turn.
+async fn scan_on_all(connections: &mut [Connection]) -> anyhow::Result<BTreeSet<Vec<u8>>> {
+    let mut keys = BTreeSet::new();
+    let mut cursor = "0".to_owned();
+    for node in (0..connections.len()).cycle().take(1_000) {
+        let reply = connections[node].run(&["SCAN", &cursor, "COUNT", "1000"]).await?.array_items()?;
+        let [next, Reply::Array(Some(page))] = &reply[..] else { bail!("{reply:?}") };
+        for key in page {
+            keys.insert(key.bytes()?.to_vec());
+        }
+        cursor = String::from_utf8(next.bytes()?.to_vec())?;
+        if cursor == "0" {
+            return Ok(keys);
+        }
+    }
+    bail!("the scan does not end")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_changes_its_order_and_scales_out_while_it_is_used() -> anyhow::Result<()> {
+    const KEYS: usize = 20_000;
+    let scenario = Scenario::start("single order")?;
+    let cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
+    let admin = cluster.client()?.admin().with_deadline(TIMEOUT);
+    let await_moves = async |count: usize| {
+        until("all items have moved", async || {
+            let logs: String = (0..3).map(|node| cluster.log_of(node)).collect::<Result<_, _>>()?;
+            ensure!(logs.matches("all items have moved").count() >= count);
+            Ok(())
+        })
+        .await
+    };
+    await_moves(1).await?;
+    let mut connections = Vec::new();
+    for node in 0..3 {
+        connections.push(Connection::open(cluster.redis_address(node)?).await?);
+    }
+    let keys: Vec<String> = (0..KEYS).map(|number| format!("key:{number}")).collect();
+    for part in keys.chunks(500) {
+        let pairs = part.iter().flat_map(|key| [key.as_str(), "0"]);
+        connections[0].run(&["MSET"].into_iter().chain(pairs).collect::<Vec<_>>()).await?;
+    }
+
+    let is_done = Cell::new(false);
+    let reshape = async {
+        for partitions in [3, 1] {
+            set_partition_count(&admin, "default", partitions).await?;
+            await_partition_count(&cluster, "default", partitions).await?;
+            scenario.log(format!("the table has {partitions} partitions"));
+        }
+        await_moves(3).await?;
+        is_done.set(true);
+        Ok(())
+    };
+    let count = async {
+        let mut connection = Connection::open(cluster.redis_address(1)?).await?;
+        for step in (0..).take_while(|_| !is_done.get()) {
+            let key = &keys[step * 7 % KEYS];
+            let value = connection.run(&["GET", key]).await?;
+            ensure!(value.bytes()? == (step / KEYS).to_string().as_bytes(), "{key} is {value}");
+            connection.run(&["INCR", key]).await?;
+        }
+        Ok(())
+    };
+    let scan = async {
+        loop {
+            let is_last = is_done.get();
+            let found = scan_on_all(&mut connections).await?.len();
+            let counted = connections[2].run(&["DBSIZE"]).await?.integer()?;
+            ensure!(
+                found == KEYS && counted == i64::try_from(KEYS)?,
+                "{found} keys, and a count of {counted}"
+            );
+            if is_last {
+                return Ok(());
+            }
+        }
+    };
+    tokio::try_join!(reshape, count, scan)?;
     cluster.finish()
 }

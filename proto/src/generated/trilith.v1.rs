@@ -572,6 +572,7 @@ pub struct CopyResponse {
     pub version: u64,
 }
 /// Deletes all items in a range of a table's buckets, as far as the partition of the first one owns them.
+/// A table that stays in one partition can only be cleared as a whole.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClearRequest {
     #[prost(string, tag = "1")]
@@ -9538,17 +9539,13 @@ pub struct BackupFooter {
     #[prost(message, repeated, tag = "2")]
     pub buckets: ::prost::alloc::vec::Vec<BackupBucket>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupBucket {
     #[prost(uint32, tag = "1")]
     pub bucket: u32,
-    /// The position and size of its blocks in the file, and the number of the first one.
-    #[prost(uint64, tag = "2")]
-    pub offset: u64,
-    #[prost(uint64, tag = "3")]
-    pub bytes: u64,
-    #[prost(uint64, tag = "4")]
-    pub first_block: u64,
+    /// In the order of their items. Blocks of other buckets may lie between them.
+    #[prost(message, repeated, tag = "2")]
+    pub blocks: ::prost::alloc::vec::Vec<BackupBlock>,
     /// A collection is one item.
     #[prost(uint64, tag = "5")]
     pub items: u64,
@@ -9558,6 +9555,16 @@ pub struct BackupBucket {
     /// The number of pages of its collections.
     #[prost(uint64, tag = "7")]
     pub pages: u64,
+}
+/// The position of a block in its file.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupBlock {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
 }
 /// An incremental backup: the changes of some tables since the previous one. Increments are numbered
 /// without gaps, from 1.
@@ -9680,7 +9687,7 @@ pub struct CommandBatch {
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -9730,6 +9737,9 @@ pub mod command {
         /// Skips the versions that lost replicas may have used.
         #[prost(message, tag = "16")]
         SkipVersions(super::SkipVersions),
+        /// Moves items to another layout.
+        #[prost(message, tag = "17")]
+        Reorder(super::Reorder),
     }
 }
 /// Effects change nothing unless the state is the one that the leader has read.
@@ -9795,6 +9805,9 @@ pub struct ItemWrite {
     pub replaced_page_count: u64,
     #[prost(uint64, tag = "9")]
     pub replaced_expires_at_ms: u64,
+    /// The value is a delta for the stored one.
+    #[prost(bool, tag = "10")]
+    pub is_delta: bool,
 }
 /// Nested message and enum types in `ItemWrite`.
 pub mod item_write {
@@ -9853,7 +9866,7 @@ pub struct ClearBuckets {
     pub first_bucket: u32,
     #[prost(uint32, tag = "2")]
     pub last_bucket: u32,
-    /// The buckets that have items, in ascending order. The others need no range deletion.
+    /// The buckets that have records, in ascending order. The others need no range deletion.
     #[prost(uint32, repeated, tag = "3")]
     pub occupied: ::prost::alloc::vec::Vec<u32>,
 }
@@ -9864,6 +9877,9 @@ pub struct PageWrite {
     /// Absent: the page is removed.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub content: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The content is a delta for the stored page. A partition with continuous backup gets none.
+    #[prost(bool, tag = "3")]
+    pub is_delta: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SkipVersions {
@@ -9973,6 +9989,21 @@ pub struct BuildIndex {
     pub items: u32,
     #[prost(uint32, tag = "3")]
     pub bytes: u32,
+    /// The progress in a single order, by the sizes of the leader's files.
+    #[prost(uint32, tag = "4")]
+    pub estimated_percent: u32,
+}
+/// Begins, continues or ends the move of all items. A step has at most this number of items and
+/// bytes. It is ignored unless the partition has all buckets of its table.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reorder {
+    /// Otherwise the items are stored by bucket.
+    #[prost(bool, tag = "1")]
+    pub single_order: bool,
+    #[prost(uint32, tag = "2")]
+    pub items: u32,
+    #[prost(uint32, tag = "3")]
+    pub bytes: u32,
 }
 /// The state of an index in a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9991,6 +10022,8 @@ pub struct IndexRecord {
     /// Why the build failed.
     #[prost(string, tag = "6")]
     pub failure: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "7")]
+    pub estimated_percent: u32,
 }
 /// Nested message and enum types in `IndexRecord`.
 pub mod index_record {
@@ -10060,6 +10093,9 @@ pub struct Descriptor {
     /// New versions are greater than this one. A recovery raises it.
     #[prost(uint64, tag = "8")]
     pub version_floor: u64,
+    /// Modulo 4, the items are stored by bucket, move to a single order, have it, or move back.
+    #[prost(uint32, tag = "9")]
+    pub layout: u32,
 }
 /// The start of the history for each range of buckets, if it is not the same for the whole
 /// partition.
@@ -10251,7 +10287,7 @@ pub struct Pong {
     /// This node gets no responses from the caller, or cannot connect to it, also through a relay.
     #[prost(bool, tag = "4")]
     pub cannot_reach_caller: bool,
-    /// The timers of the node have recently run late.
+    /// The timers of the node have recently run late, or it has had a backlog of requests.
     #[prost(bool, tag = "5")]
     pub is_starved: bool,
 }
@@ -10550,15 +10586,13 @@ pub struct ScanPageRequest {
     pub limit: u64,
     #[prost(uint64, tag = "8")]
     pub max_bytes: u64,
-    /// Read only this bucket.
-    #[prost(uint32, optional, tag = "9")]
-    pub bucket: ::core::option::Option<u32>,
-    /// In that bucket: start after the first key with this hash. If there is none, read the whole
-    /// bucket.
+    /// For a numeric cursor: start after the first key with this hash. If there is none, or with 0,
+    /// read the whole range. The node remembers the last key of the page by its hash.
     #[prost(uint64, optional, tag = "10")]
     pub after_hash: ::core::option::Option<u64>,
-    /// Return only the number of items. If it exceeds `limit`, or the items exceed `max_bytes`, it is an
-    /// estimate, and `more` is set. 0: no limit.
+    /// Return only the number of items. If it exceeds `limit`, or the items exceed `max_bytes`, `more`
+    /// is set. 0: no limit. With a snapshot, `last_examined_key` is then the `start` of the next
+    /// request. Without one, the rest is estimated.
     #[prost(bool, tag = "11")]
     pub count_only: bool,
     /// A watch on the partition is about to start, so the partition must record its history from now

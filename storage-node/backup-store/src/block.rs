@@ -9,6 +9,7 @@ use crate::encryption::{FileCipher, TAG_BYTES};
 pub const MAX_BYTES: usize = 64 << 20;
 /// The length of a block's header.
 pub const HEADER_BYTES: usize = 12;
+pub const MAX_ENCODED_BYTES: usize = HEADER_BYTES + MAX_BYTES + TAG_BYTES;
 /// The number of the last block of a file. The others are counted from 0.
 pub const LAST: u64 = u64::MAX;
 
@@ -66,11 +67,6 @@ pub fn encode(cipher: &FileCipher, number: u64, plain: &[u8], file: &mut Vec<u8>
     file.put_slice(&stored);
 }
 
-/// The length of the block that begins with this header.
-pub fn length(header: &[u8]) -> Result<usize, BlockError> {
-    Ok(HEADER_BYTES + BlockHeader::parse(header)?.stored)
-}
-
 /// Decodes a whole block.
 pub fn decode(cipher: &FileCipher, number: u64, mut block: Bytes) -> Result<Bytes, BlockError> {
     let header = BlockHeader::parse(&block)?;
@@ -95,6 +91,10 @@ pub fn decode(cipher: &FileCipher, number: u64, mut block: Bytes) -> Result<Byte
 mod tests {
     use super::*;
     use crate::encryption::EncryptionKey;
+
+    fn length(header: &[u8]) -> Result<usize, BlockError> {
+        Ok(HEADER_BYTES + BlockHeader::parse(header)?.stored)
+    }
 
     #[test]
     fn blocks_return_what_was_written() {

@@ -1,11 +1,13 @@
 //! Files with the items of a run of buckets.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
+use futures::future::try_join_all;
 use prost::Message as _;
-use proto::v1::{BackupBucket, BackupFile, BackupFooter, Item};
+use proto::v1::{BackupBlock, BackupBucket, BackupFile, BackupFooter, Item};
 use sha2::{Digest as _, Sha256};
 
 use crate::bucket_digest::encode_item;
@@ -17,10 +19,13 @@ use crate::{BackupError, Store, block, damage};
 const BLOCK_BYTES: usize = 1 << 20;
 /// The maximum number of items in a block: an item has more than one byte.
 const MAX_BLOCK_ITEMS: usize = BLOCK_BYTES;
-/// The maximum size of a footer. That of a table with 16,384 buckets has about 1 MiB.
-const MAX_FOOTER_BYTES: usize = 4 << 20;
-/// How much of a file is read at once.
+/// The unfinished blocks of all buckets have at most this size. Beyond it, the largest one ends early.
+const MAX_OPEN_BYTES: usize = 8 << 20;
+/// The maximum size of a footer. Each block takes about 20 bytes.
+const MAX_FOOTER_BYTES: usize = 16 << 20;
+/// Further blocks are read at the same time, up to this size and number.
 const READ_BYTES: u64 = 4 << 20;
+const MAX_CONCURRENT_READS: usize = 8;
 
 /// Encodes the items of a run of buckets. It does no I/O: the caller writes the bytes to an
 /// [`Upload`](crate::Upload).
@@ -30,14 +35,18 @@ pub struct DataFileEncoder {
     encoded: Vec<u8>,
     /// The number of bytes that were taken before `encoded`.
     taken: u64,
-    /// The items of the current block.
-    block: Vec<u8>,
     /// The number of complete blocks.
     blocks: u64,
-    /// The complete buckets.
-    buckets: Vec<BackupBucket>,
-    /// The current bucket.
-    bucket: BackupBucket,
+    buckets: Vec<OpenBucket>,
+    /// The size of their unfinished blocks.
+    open_bytes: usize,
+}
+
+#[derive(Default)]
+struct OpenBucket {
+    entry: BackupBucket,
+    /// The items of the unfinished block.
+    block: Vec<u8>,
     digest: Sha256,
 }
 
@@ -46,38 +55,37 @@ impl DataFileEncoder {
     pub fn new(store: &Store, file: BackupFile) -> Self {
         let mut encoded = Vec::new();
         let cipher = file_format::begin(store.key(), &mut encoded);
-        let bucket = BackupBucket {
-            bucket: file.first_bucket,
-            offset: encoded.len() as u64,
-            ..BackupBucket::default()
-        };
+        let entries = (file.first_bucket..=file.last_bucket)
+            .map(|bucket| BackupBucket { bucket, ..BackupBucket::default() });
+        let buckets = entries.map(|entry| OpenBucket { entry, ..OpenBucket::default() }).collect();
         Self {
             file: BackupFile { items: 0, ..file },
             cipher,
             encoded,
             taken: 0,
-            block: Vec::new(),
             blocks: 0,
-            buckets: Vec::new(),
-            bucket,
-            digest: Sha256::new(),
+            buckets,
+            open_bytes: 0,
         }
     }
 
-    /// Adds the next item or page. Buckets, keys and page numbers must be in order. `ttl_ms` is ignored.
+    /// Adds the next item or page of a bucket of the file. Its keys and page numbers must be in order. `ttl_ms` is
+    /// ignored.
     pub fn add(&mut self, bucket: u16, item: &Item) {
-        let bucket = u32::from(bucket);
-        debug_assert!((self.bucket.bucket..=self.file.last_bucket).contains(&bucket), "bucket {bucket}");
-        while self.bucket.bucket < bucket {
-            self.end_bucket();
-        }
-        encode_item(item, &mut self.block);
+        let index = usize::from(bucket) - self.file.first_bucket as usize;
+        let OpenBucket { entry, block, .. } = &mut self.buckets[index];
+        self.open_bytes -= block.len();
+        encode_item(item, block);
+        self.open_bytes += block.len();
         match item.backup_page_number() {
-            Some(_) => self.bucket.pages += 1,
-            None => self.bucket.items += 1,
+            Some(_) => entry.pages += 1,
+            None => entry.items += 1,
         }
-        if self.block.len() >= BLOCK_BYTES {
-            self.end_block();
+        if block.len() >= BLOCK_BYTES {
+            self.end_block(index);
+        } else if self.open_bytes > MAX_OPEN_BYTES {
+            let largest = (0..self.buckets.len()).max_by_key(|index| self.buckets[*index].block.len());
+            self.end_block(largest.unwrap_or(index));
         }
     }
 
@@ -89,40 +97,34 @@ impl DataFileEncoder {
 
     /// Completes the file. Returns its last bytes and its entry for the manifest.
     pub fn finish(mut self) -> (Bytes, BackupFile) {
-        while self.bucket.bucket <= self.file.last_bucket {
-            self.end_bucket();
-        }
+        (0..self.buckets.len()).for_each(|index| self.end_block(index));
+        let complete = |open: OpenBucket| BackupBucket {
+            sha256: Bytes::copy_from_slice(&open.digest.finalize()),
+            ..open.entry
+        };
+        let buckets: Vec<_> = self.buckets.drain(..).map(complete).collect();
+        self.file.items = buckets.iter().map(|bucket| bucket.items).sum();
         let described =
             BackupFile { path: String::new(), bytes: 0, footer_sha256: Bytes::new(), ..self.file.clone() };
-        let footer = BackupFooter { file: Some(described), buckets: std::mem::take(&mut self.buckets) };
+        let footer = BackupFooter { file: Some(described), buckets };
         let footer = footer.encode_to_vec();
         file_format::end(&self.cipher, self.position(), &footer, &mut self.encoded);
         let (bytes, footer_sha256) = (self.position(), sha256(&footer));
         (self.take(), BackupFile { bytes, footer_sha256, ..self.file })
     }
 
-    fn end_bucket(&mut self) {
-        self.end_block();
-        let next = BackupBucket {
-            bucket: self.bucket.bucket + 1,
-            offset: self.position(),
-            first_block: self.blocks,
-            ..BackupBucket::default()
-        };
-        let mut ended = std::mem::replace(&mut self.bucket, next);
-        ended.bytes = self.bucket.offset - ended.offset;
-        ended.sha256 = Bytes::copy_from_slice(&self.digest.finalize_reset());
-        self.file.items += ended.items;
-        self.buckets.push(ended);
-    }
-
-    fn end_block(&mut self) {
-        if !self.block.is_empty() {
-            self.digest.update(&self.block);
-            block::encode(&self.cipher, self.blocks, &self.block, &mut self.encoded);
-            self.blocks += 1;
-            self.block.clear();
+    fn end_block(&mut self, index: usize) {
+        let items = std::mem::take(&mut self.buckets[index].block);
+        if items.is_empty() {
+            return;
         }
+        let offset = self.position();
+        block::encode(&self.cipher, self.blocks, &items, &mut self.encoded);
+        let block = BackupBlock { number: self.blocks, offset, bytes: self.position() - offset };
+        self.buckets[index].entry.blocks.push(block);
+        self.buckets[index].digest.update(&items);
+        self.blocks += 1;
+        self.open_bytes -= items.len();
     }
 
     /// The number of encoded bytes since the beginning of the file.
@@ -196,9 +198,8 @@ impl DataFileReader {
             file: self.clone(),
             bucket: bucket.clone(),
             after,
-            position: bucket.offset,
-            buffer: Bytes::new(),
-            next_block: bucket.first_block,
+            next_block: 0,
+            fetched: VecDeque::new(),
             items: 0,
             digest: Sha256::new(),
         }
@@ -210,10 +211,10 @@ pub struct BucketReader {
     file: DataFileReader,
     bucket: BackupBucket,
     after: Option<(Bytes, u64)>,
-    /// The position in the file after `buffer`.
-    position: u64,
-    buffer: Bytes,
-    next_block: u64,
+    /// Its position among the blocks of the bucket.
+    next_block: usize,
+    /// The encoded blocks from that one on.
+    fetched: VecDeque<Bytes>,
     /// The number and the digest of all items and pages so far.
     items: u64,
     digest: Sha256,
@@ -230,10 +231,7 @@ impl BucketReader {
 
     async fn next_items(&mut self) -> Result<Option<Vec<Item>>, BackupError> {
         loop {
-            if self.buffer.is_empty() && self.position == self.end() {
-                return self.check_totals().map(|()| None);
-            }
-            let plain = self.next_block().await?;
+            let Some(plain) = self.next_block().await? else { return self.check_totals().map(|()| None) };
             self.digest.update(&plain);
             let mut items = decode_items(plain).ok_or_else(|| self.damaged("a block has invalid items"))?;
             self.items += items.len() as u64;
@@ -246,36 +244,28 @@ impl BucketReader {
         }
     }
 
-    async fn next_block(&mut self) -> Result<Bytes, BackupError> {
-        self.fill(block::HEADER_BYTES).await?;
-        let length = block::length(&self.buffer).map_err(|error| error.of(self.object()))?;
-        self.fill(length).await?;
-        let encoded = self.buffer.slice(..length);
-        let plain = block::decode(&self.file.cipher, self.next_block, encoded);
-        let plain = plain.map_err(|error| error.of(self.object()))?;
-        self.buffer.advance(length);
+    /// Each request is short, because the caller may take its time between blocks, and a request has a timeout.
+    async fn next_block(&mut self) -> Result<Option<Bytes>, BackupError> {
+        let rest = &self.bucket.blocks[self.next_block..];
+        if self.fetched.is_empty() {
+            let mut reads = Vec::new();
+            let mut bytes = 0;
+            for block in rest.iter().take(MAX_CONCURRENT_READS) {
+                bytes += block.bytes;
+                if reads.is_empty() || bytes <= READ_BYTES {
+                    reads.push(
+                        self.file.store.read(&self.file.file.path, block.offset..block.offset + block.bytes),
+                    );
+                }
+            }
+            self.fetched = try_join_all(reads).await?.into();
+        }
+        let Some((block, encoded)) = rest.first().zip(self.fetched.front()) else { return Ok(None) };
+        let plain = block::decode(&self.file.cipher, block.number, encoded.clone())
+            .map_err(|error| error.of(self.object()))?;
+        self.fetched.pop_front();
         self.next_block += 1;
-        Ok(plain)
-    }
-
-    /// Reads until the buffer has this length. Each request is short, because the caller may take its time
-    /// between blocks, and a request has a timeout.
-    async fn fill(&mut self, length: usize) -> Result<(), BackupError> {
-        let missing = length.saturating_sub(self.buffer.len()) as u64;
-        if missing == 0 {
-            return Ok(());
-        }
-        if missing > self.end() - self.position {
-            return Err(self.damaged("a block is longer than its bucket"));
-        }
-        let until = self.end().min(self.position + missing.max(READ_BYTES));
-        let read = self.file.store.read(&self.file.file.path, self.position..until).await?;
-        self.buffer = match self.buffer.is_empty() {
-            true => read,
-            false => [&self.buffer[..], &read[..]].concat().into(),
-        };
-        self.position = until;
-        Ok(())
+        Ok(Some(plain))
     }
 
     /// Compares the whole bucket with the footer.
@@ -286,11 +276,6 @@ impl BucketReader {
             return Err(self.damaged("the items do not match their checksum"));
         }
         Ok(())
-    }
-
-    /// The position after the last block of the bucket.
-    fn end(&self) -> u64 {
-        self.bucket.offset + self.bucket.bytes
     }
 
     /// The name of the file in errors.
@@ -319,11 +304,13 @@ fn decode_footer(end: &FileEnd) -> Option<(BackupFile, Vec<BackupBucket>)> {
     let BackupFooter { file, buckets } = BackupFooter::decode(end.last_block.clone()).ok()?;
     let file = file?;
     let mut offset = end.blocks.start;
-    for bucket in &buckets {
-        if bucket.offset != offset {
+    let mut blocks: Vec<_> = buckets.iter().flat_map(|bucket| &bucket.blocks).collect();
+    blocks.sort_unstable_by_key(|block| block.number);
+    for block in blocks {
+        if block.offset != offset || block.bytes > block::MAX_ENCODED_BYTES as u64 {
             return None;
         }
-        offset = offset.checked_add(bucket.bytes)?;
+        offset += block.bytes;
     }
     let is_complete = buckets.iter().map(|bucket| bucket.bucket).eq(file.first_bucket..=file.last_bucket);
     (is_complete && offset == end.blocks.end).then_some((file, buckets))

@@ -20,7 +20,8 @@
 //! ```
 //!
 //! Integers are big-endian. The blocks of a data file have items of one bucket each, as length-delimited
-//! [`proto::v1::Item`] messages in key order, about 1 MiB before compression. A block is compressed with
+//! [`proto::v1::Item`] messages in key order, up to about 1 MiB before compression. The footer lists the
+//! blocks of each bucket, because those of a table with a single order are mixed. A block is compressed with
 //! LZ4 unless that would make it larger. The pages of a collection follow its item, also across blocks: see
 //! [`proto::v1::Item::backup_page`].
 //!

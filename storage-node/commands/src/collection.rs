@@ -15,8 +15,9 @@ use bytes::Bytes;
 
 pub use self::tree::Tree;
 pub use crate::node::Entry;
-use crate::node::{Node, Pages};
+use crate::node::Node;
 pub(crate) use crate::node::{put_block, take_block};
+use crate::pages::Pages;
 use crate::store::ELEMENT_OVERHEAD_BYTES;
 use crate::unsaved::{HEADER_BYTES, OpenCollections, UnsavedCollection};
 use crate::{Context, Error, Item, Kind, Result};
@@ -162,10 +163,11 @@ impl Collection {
 
     /// Saves a copy under another key. This reads and writes all pages.
     pub fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes) -> Result<()> {
+        let mut copies = Pages::new(key, 0);
         for root in &mut self.roots {
-            root.detach(&self.pages, context.store)?;
+            self.pages.copy_subtree(root, &mut copies, context.store)?;
         }
-        self.pages = Pages::new(key, 0);
+        self.pages = copies;
         self.save(context)
     }
 
@@ -190,7 +192,7 @@ impl Collection {
             expires_at_ms: self.expires_at_ms,
             metadata: std::mem::take(&mut self.metadata),
             roots: std::mem::take(&mut self.roots),
-            pages: std::mem::replace(&mut self.pages, Pages::new(&Bytes::new(), 0)),
+            pages: std::mem::take(&mut self.pages),
         }
     }
 }

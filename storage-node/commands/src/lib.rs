@@ -29,6 +29,7 @@ mod lists;
 mod members;
 pub mod memory;
 mod node;
+mod pages;
 pub mod reply;
 pub mod scripts;
 mod sets;

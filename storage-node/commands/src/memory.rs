@@ -101,8 +101,19 @@ impl Store for MemoryStore {
         Ok(page)
     }
 
-    fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Result<()> {
+    fn set_page(
+        &mut self,
+        key: &Bytes,
+        number: u64,
+        page: Option<Bytes>,
+        before: Option<Bytes>,
+    ) -> Result<()> {
         self.charge(page.as_ref().map_or(0, Bytes::len))?;
+        let present = self.pages.get(&(key.clone(), number));
+        assert!(
+            before.is_none() || before.as_ref() == present,
+            "page {number} has changed since it was read"
+        );
         match page {
             Some(page) => self.pages.insert((key.clone(), number), page),
             None => self.pages.remove(&(key.clone(), number)),

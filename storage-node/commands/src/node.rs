@@ -1,315 +1,332 @@
-//! The nodes of a tree: their encoding, and how they are loaded, split, merged and saved.
+//! A node of a tree. It stays encoded, so a change copies some bytes and does no work for each entry.
 
-use std::cmp::Ordering;
+use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
-use crate::store::ELEMENT_OVERHEAD_BYTES;
-use crate::{Result, Store};
-
-/// A larger node is split. A write logs whole pages, so they are small. A larger element has a leaf to itself.
+/// A larger node is split. A larger element has a leaf to itself.
 pub(crate) const PAGE_BYTES: usize = 2048;
 /// A smaller node is merged with its neighbour, if both fit into a page.
 pub(crate) const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
-/// The approximate size of the integers of an entry, and of a child.
-const ENTRY_OVERHEAD_BYTES: usize = 3;
-const CHILD_OVERHEAD_BYTES: usize = 6;
+/// A node that is copied for a change gets this much room for further ones.
+const SPARE_BYTES: usize = 128;
+/// Few leaves have shorter entries on average, and few inner nodes shorter cells.
+const SHORT_ENTRY_BYTES: usize = 16;
+const SHORT_CELL_BYTES: usize = 6;
+/// A higher count is damage. Counting on from it could exceed a varint.
+const MAX_ENTRIES: u64 = 1 << 48;
+/// The cells follow the height.
+const FIRST_CELL_OFFSET: usize = 1;
 
 /// A key and a value in a tree. The keys of a list are empty.
 pub type Entry = (Bytes, Bytes);
 
-/// A leaf, or an inner node.
-#[derive(Debug, Default)]
+/// A leaf, or an inner node. A cell is an entry of a leaf, or a separator and a child.
+///
+/// No key under a child is smaller than its separator, and all keys before it are. The first separator has no meaning.
+#[derive(Debug)]
 pub(crate) struct Node {
-    /// 0 for a leaf.
-    pub height: u8,
-    /// Empty in an inner node.
-    pub entries: Vec<Entry>,
-    /// Empty in a leaf.
-    pub children: Vec<Child>,
+    page: Bytes,
+    /// Where each cell begins.
+    offsets: Vec<u32>,
+    /// The number of entries under each child. Empty in a leaf.
+    lengths: Vec<u64>,
+    is_changed: bool,
 }
 
 /// The reference from an inner node to a subtree.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Child {
-    /// No key of the subtree is smaller, and all keys before it are. That of the first child has no meaning.
-    pub separator: Bytes,
+    pub page: u64,
+    pub height: u8,
     /// The number of entries in the subtree.
     pub len: u64,
-    /// 0: the node has no page yet.
-    pub page: u64,
-    /// Present once it is loaded.
-    pub node: Option<Box<Node>>,
-    is_dirty: bool,
 }
 
-/// The pages of a collection.
-#[derive(Debug)]
-pub(crate) struct Pages {
-    pub key: Bytes,
-    /// The highest number that was allocated.
-    pub count: u64,
-    /// Stored pages that are no longer used.
-    pub freed: Vec<u64>,
-    /// The number of searches by key so far.
-    pub searches: usize,
-    /// The last result of [`Pages::read_leaf`], and its number.
-    last_leaf: Option<Box<(u64, Node)>>,
+struct Varint {
+    bytes: [u8; 10],
+    length: usize,
 }
 
-/// Where a search goes on from a page.
-enum Step {
-    /// The number of a page, and of the entries under it.
-    Page(u64, u64),
-    End(Option<Bytes>),
-}
-
-impl Pages {
-    pub fn new(key: &Bytes, count: u64) -> Self {
-        Self { key: key.clone(), count, freed: Vec::new(), searches: 0, last_leaf: None }
-    }
-
-    /// Reads the node of a child. Its height is checked, so that damage cannot cause an endless descent.
-    pub fn read(&self, child: &Child, parent_height: u8, store: &mut dyn Store) -> Result<Node> {
-        let node = Node::decode(store.page(&self.key, child.page)?);
-        let node = node.filter(|node| node.height == parent_height - 1 && node.len() == child.len);
-        let node = node.ok_or_else(|| store.damaged(&self.key))?;
-        store.charge(node.width() * ELEMENT_OVERHEAD_BYTES)?;
-        Ok(node)
-    }
-
-    /// Reads a leaf that is not loaded, and keeps it only until the next one. The members of another set are in the
-    /// same order, so they search each leaf many times in a row.
-    pub fn read_leaf(&mut self, child: &Child, store: &mut dyn Store) -> Result<&mut Node> {
-        let leaf = match self.last_leaf.take().filter(|leaf| leaf.0 == child.page) {
-            Some(leaf) => leaf,
-            None => Box::new((child.page, self.read(child, 1, store)?)),
-        };
-        Ok(&mut self.last_leaf.insert(leaf).1)
-    }
-
-    /// The rank and the value of a key in the subtree of a child. No page is decoded or kept.
-    pub fn search(
-        &self,
-        child: &Child,
-        parent_height: u8,
-        key: &[u8],
-        store: &mut dyn Store,
-    ) -> Result<(u64, Option<Bytes>)> {
-        let (mut number, mut len, mut height, mut rank) = (child.page, child.len, parent_height, 0);
-        loop {
-            height -= 1;
-            let step = search_page(&store.page(&self.key, number)?, height, len, key, &mut rank);
-            match step.ok_or_else(|| store.damaged(&self.key))? {
-                Step::Page(next, next_len) => (number, len) = (next, next_len),
-                Step::End(value) => return Ok((rank, value)),
-            }
-        }
-    }
-
-    /// Frees all pages of a subtree. Leaves are not read.
-    pub fn free(&mut self, mut child: Child, parent_height: u8, store: &mut dyn Store) -> Result<()> {
-        if parent_height > 1 {
-            for inner in std::mem::take(&mut child.load(self, parent_height, store)?.children) {
-                self.free(inner, parent_height - 1, store)?;
-            }
-        }
-        self.free_page(&child);
-        Ok(())
-    }
-
-    pub fn free_page(&mut self, child: &Child) {
-        self.freed.extend((child.page > 0).then_some(child.page));
-    }
-}
-
-impl Child {
-    pub fn new(separator: Bytes, node: Node) -> Self {
-        Self { separator, len: node.len(), page: 0, node: Some(Box::new(node)), is_dirty: true }
-    }
-
-    pub fn load(&mut self, pages: &Pages, parent_height: u8, store: &mut dyn Store) -> Result<&mut Node> {
-        let node = match self.node.take() {
-            Some(node) => node,
-            None => {
-                let node = pages.read(self, parent_height, store)?;
-                store.hold(node.memory_bytes())?;
-                Box::new(node)
-            }
-        };
-        Ok(self.node.insert(node))
-    }
-
-    /// Records that the loaded node has changed.
-    pub fn mark_dirty(&mut self) {
-        self.len = self.node.as_ref().map_or(self.len, |node| node.len());
-        self.is_dirty = true;
+impl Default for Node {
+    fn default() -> Self {
+        Self { page: Bytes::from_static(&[0]), offsets: Vec::new(), lengths: Vec::new(), is_changed: false }
     }
 }
 
 impl Node {
+    /// An inner node with one child.
+    pub fn above(child: Child) -> Self {
+        let mut node = Self { page: vec![child.height + 1].into(), ..Self::default() };
+        node.insert_child(0, &[], child);
+        node
+    }
+
+    /// Finds the cells of a page. None: it is damaged.
+    pub fn decode(page: Bytes) -> Option<Self> {
+        let (&height, mut rest) = page.split_first()?;
+        let capacity =
+            rest.len().min(PAGE_BYTES) / if height == 0 { SHORT_ENTRY_BYTES } else { SHORT_CELL_BYTES };
+        let mut offsets = Vec::with_capacity(capacity);
+        let mut lengths = Vec::with_capacity(if height == 0 { 0 } else { capacity });
+        let mut total = 0_u64;
+        while !rest.is_empty() {
+            offsets.push(u32::try_from(page.len() - rest.len()).ok()?);
+            take_slice(&mut rest)?;
+            if height == 0 {
+                take_slice(&mut rest)?;
+            } else {
+                let length = take_varint(&mut rest)?;
+                total = total.saturating_add(length);
+                lengths.push(length);
+                take_varint(&mut rest)?;
+            }
+        }
+        (height == 0 || !offsets.is_empty() && total <= MAX_ENTRIES).then_some(Self {
+            page,
+            offsets,
+            lengths,
+            is_changed: false,
+        })
+    }
+
+    pub fn page(&self) -> &Bytes {
+        &self.page
+    }
+
+    pub fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// 0 for a leaf.
+    pub fn height(&self) -> u8 {
+        self.page[0]
+    }
+
     pub fn is_leaf(&self) -> bool {
-        self.height == 0
+        self.height() == 0
     }
 
     /// The number of entries in the subtree.
     pub fn len(&self) -> u64 {
-        self.entries.len() as u64 + self.children.iter().map(|child| child.len).sum::<u64>()
+        if self.is_leaf() { self.width() as u64 } else { self.lengths.iter().sum() }
     }
 
-    /// The number of entries or children in this node.
+    /// The number of entries under each child.
+    pub fn lengths(&self) -> &[u64] {
+        &self.lengths
+    }
+
+    /// The number of cells.
     pub fn width(&self) -> usize {
-        self.entries.len() + self.children.len()
+        self.offsets.len()
     }
 
-    /// The approximate size of each entry or child.
-    fn sizes(&self) -> impl Iterator<Item = usize> {
-        let entries = self.entries.iter().map(|(key, value)| key.len() + value.len() + ENTRY_OVERHEAD_BYTES);
-        entries.chain(self.children.iter().map(|child| child.separator.len() + CHILD_OVERHEAD_BYTES))
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.sizes().sum()
-    }
-
-    /// The memory of the decoded node. The store counts that of its page.
+    /// The memory of the node. The store counts that of its page.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()
-            + self.entries.capacity() * size_of::<Entry>()
-            + self.children.capacity() * size_of::<Child>()
+            + self.offsets.capacity() * size_of::<u32>()
+            + self.lengths.capacity() * size_of::<u64>()
     }
 
-    /// Splits the node until all parts fit into a page. Returns the parts after the first.
-    pub fn split(&mut self) -> Vec<Child> {
-        let (bytes, min_width) = (self.bytes(), if self.is_leaf() { 1 } else { 2 });
-        if bytes <= PAGE_BYTES || self.width() < 2 * min_width {
+    /// The position of a key in a leaf, or where it would be.
+    pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        self.offsets.binary_search_by(|offset| self.cell_at(*offset).0.cmp(key))
+    }
+
+    /// The position of the child that may have a key.
+    pub fn child_with_key(&self, key: &[u8]) -> usize {
+        self.offsets[1..].partition_point(|offset| self.cell_at(*offset).0 <= key)
+    }
+
+    /// The key of an entry, or the separator of a child.
+    pub fn key(&self, at: usize) -> Bytes {
+        self.share(self.cell_at(self.offsets[at]).0)
+    }
+
+    pub fn value(&self, at: usize) -> Bytes {
+        let (_, mut rest) = self.cell_at(self.offsets[at]);
+        self.share(take_slice(&mut rest).expect("the cells of a node are complete"))
+    }
+
+    pub fn entry(&self, at: usize) -> Entry {
+        (self.key(at), self.value(at))
+    }
+
+    pub fn child(&self, at: usize) -> Child {
+        let (_, mut rest) = self.cell_at(self.offsets[at]);
+        let mut number = || take_varint(&mut rest).expect("the cells of a node are complete");
+        Child { len: number(), page: number(), height: self.height() - 1 }
+    }
+
+    /// Replaces these cells of a leaf by one entry.
+    pub fn set_entry(&mut self, cells: Range<usize>, key: &[u8], value: &[u8]) {
+        let [key_length, value_length] = [key, value].map(|block| Varint::of(block.len() as u64));
+        self.replace(cells, &[key_length.as_slice(), key, value_length.as_slice(), value]);
+    }
+
+    pub fn insert_child(&mut self, at: usize, separator: &[u8], child: Child) {
+        let [length, len, page] = [separator.len() as u64, child.len, child.page].map(Varint::of);
+        self.replace(at..at, &[length.as_slice(), separator, len.as_slice(), page.as_slice()]);
+        self.lengths.insert(at, child.len);
+    }
+
+    /// Replaces a child, and keeps its separator.
+    pub fn set_child(&mut self, at: usize, child: Child) {
+        if self.child(at) == child {
+            return;
+        }
+        let [len, page] = [child.len, child.page].map(Varint::of);
+        let after_separator = self.page.len() - self.cell_at(self.offsets[at]).1.len();
+        self.splice(after_separator, at + 1, &[len.as_slice(), page.as_slice()]);
+        self.lengths[at] = child.len;
+    }
+
+    pub fn remove(&mut self, cells: Range<usize>) {
+        if cells.is_empty() {
+            return;
+        }
+        if !self.is_leaf() {
+            self.lengths.drain(cells.clone());
+        }
+        self.replace(cells, &[]);
+    }
+
+    /// Splits the node until all parts fit into a page. Returns the parts after the first, with their separators.
+    pub fn split(&mut self) -> Vec<(Bytes, Self)> {
+        let min_width = if self.is_leaf() { 1 } else { 2 };
+        if self.page.len() <= PAGE_BYTES || self.width() < 2 * min_width {
             return Vec::new();
         }
-        let mut left_bytes = 0;
-        let middle = self.sizes().take_while(|size| {
-            left_bytes += size;
-            left_bytes <= bytes / 2
-        });
-        let middle = middle.count().clamp(min_width, self.width() - min_width);
-        let mut right = Self { height: self.height, ..Self::default() };
-        let separator = if self.is_leaf() {
-            right.entries = self.entries.split_off(middle);
-            self.entries.shrink_to_fit();
-            let keys = self.entries.last().zip(right.entries.first());
-            keys.map(|((before, _), (after, _))| shortest_separator(before, after))
-        } else {
-            right.children = self.children.split_off(middle);
-            right.children.first_mut().map(|first| std::mem::take(&mut first.separator))
-        };
-        let (mut parts, last_parts) = (self.split(), right.split());
-        parts.push(Child::new(separator.unwrap_or_default(), right));
+        let middle = self.offsets[1..].partition_point(|offset| *offset as usize <= self.page.len() / 2);
+        let middle = middle.clamp(min_width, self.width() - min_width);
+        let [before, after] = [middle - 1, middle].map(|at| self.cell_at(self.offsets[at]).0);
+        let separator =
+            Bytes::copy_from_slice(if self.is_leaf() { shortest_separator(before, after) } else { after });
+        let mut right = Self::of_parts(&[&[self.height()], &self.page[self.offset(middle)..]]);
+        right.set_first_separator(&[]);
+        self.remove(middle..self.width());
+
+        let mut parts = self.split();
+        let last_parts = right.split();
+        parts.push((separator, right));
         parts.extend(last_parts);
         parts
     }
 
-    /// Appends the contents of the next node, which has this separator.
-    pub fn merge(&mut self, separator: Bytes, mut next: Self) {
-        if let Some(first) = next.children.first_mut() {
-            first.separator = separator;
-        }
-        self.entries.append(&mut next.entries);
-        self.children.append(&mut next.children);
+    /// Appends the cells of the next node, which has this separator.
+    pub fn merge(&mut self, separator: &[u8], mut next: Self) {
+        next.set_first_separator(separator);
+        *self = Self::of_parts(&[&self.page, &next.page[FIRST_CELL_OFFSET..]]);
     }
 
-    /// Loads the whole subtree, and forgets its page numbers.
-    pub fn detach(&mut self, pages: &Pages, store: &mut dyn Store) -> Result<()> {
-        for child in &mut self.children {
-            child.load(pages, self.height, store)?.detach(pages, store)?;
-            (child.page, child.is_dirty) = (0, true);
-        }
-        Ok(())
+    fn of_parts(parts: &[&[u8]]) -> Self {
+        let node = Self::decode(parts.concat().into()).expect("the parts are a height and complete cells");
+        Self { is_changed: true, ..node }
     }
 
-    /// Writes the changed pages below this node. Returns its own encoding.
-    pub fn save(&mut self, pages: &mut Pages, store: &mut dyn Store) -> Result<Bytes> {
-        let mut out = BytesMut::with_capacity(self.bytes() + 16);
-        out.put_u8(self.height);
-        for (key, value) in &self.entries {
-            put_block(&mut out, key);
-            put_block(&mut out, value);
+    fn set_first_separator(&mut self, separator: &[u8]) {
+        if !self.is_leaf() {
+            let first = self.child(0);
+            self.remove(0..1);
+            self.insert_child(0, separator, first);
         }
-        for child in &mut self.children {
-            if let Some(node) = child.node.as_mut().filter(|_| child.is_dirty) {
-                if child.page == 0 {
-                    pages.count += 1;
-                    child.page = pages.count;
-                }
-                let page = node.save(pages, store)?;
-                store.set_page(&pages.key, child.page, Some(page))?;
+    }
+
+    /// Where a cell begins, or where the last one ends.
+    fn offset(&self, at: usize) -> usize {
+        self.offsets.get(at).map_or(self.page.len(), |offset| *offset as usize)
+    }
+
+    /// The key of a cell, and the rest of the page.
+    fn cell_at(&self, offset: u32) -> (&[u8], &[u8]) {
+        let mut rest = &self.page[offset as usize..];
+        (take_slice(&mut rest).expect("the cells of a node are complete"), rest)
+    }
+
+    /// A slice of a changed page would keep that version in memory, which no store counts.
+    fn share(&self, part: &[u8]) -> Bytes {
+        if self.is_changed && part.len() <= PAGE_BYTES {
+            Bytes::copy_from_slice(part)
+        } else {
+            self.page.slice_ref(part)
+        }
+    }
+
+    /// Replaces cells by the one with these parts, or by none.
+    fn replace(&mut self, cells: Range<usize>, parts: &[&[u8]]) {
+        let start = self.offset(cells.start);
+        self.splice(start, cells.end, parts);
+        self.offsets.splice(cells, (!parts.is_empty()).then_some(start as u32));
+    }
+
+    /// Replaces the bytes from `start` up to a cell.
+    fn splice(&mut self, start: usize, next_cell: usize, parts: &[&[u8]]) {
+        let old_end = self.offset(next_cell);
+        let new_end = start + parts.iter().map(|part| part.len()).sum::<usize>();
+        let old_length = self.page.len();
+        let new_length = old_length - old_end + new_end;
+        let mut page = match std::mem::take(&mut self.page).try_into_mut() {
+            Ok(mut page) if (new_length..=2 * PAGE_BYTES).contains(&page.capacity()) => {
+                page.resize(old_length.max(new_length), 0);
+                page.copy_within(old_end..old_length, new_end);
+                page.truncate(new_length);
+                page
             }
-            put_block(&mut out, &child.separator);
-            put_varint(&mut out, child.len);
-            put_varint(&mut out, child.page);
-        }
-        Ok(out.freeze())
-    }
-
-    pub fn decode(mut bytes: Bytes) -> Option<Self> {
-        let mut node = Self { height: bytes.try_get_u8().ok()?, ..Self::default() };
-        while !bytes.is_empty() {
-            let key = take_block(&mut bytes)?;
-            if node.is_leaf() {
-                node.entries.push((key, take_block(&mut bytes)?));
-            } else {
-                let (len, page) = (take_varint(&mut bytes)?, take_varint(&mut bytes)?);
-                node.children.push(Child { separator: key, len, page, node: None, is_dirty: false });
+            other => {
+                let old = other.map_or_else(|shared| shared, BytesMut::freeze);
+                let mut page = BytesMut::with_capacity(new_length + SPARE_BYTES);
+                page.extend_from_slice(&old[..start]);
+                page.resize(new_end, 0);
+                page.extend_from_slice(&old[old_end..]);
+                page
             }
+        };
+        let mut position = start;
+        for part in parts {
+            page[position..position + part.len()].copy_from_slice(part);
+            position += part.len();
         }
-        (node.is_leaf() || !node.children.is_empty()).then_some(node)
+        if new_end != old_end {
+            self.offsets[next_cell..]
+                .iter_mut()
+                .for_each(|offset| *offset = *offset - old_end as u32 + new_end as u32);
+        }
+        self.page = page.freeze();
+        self.is_changed = true;
     }
 }
 
-/// Searches an encoded page with `len` entries under it, and adds the number of those before the key to `rank`.
-/// None: it is damaged.
-fn search_page(page: &Bytes, height: u8, len: u64, key: &[u8], rank: &mut u64) -> Option<Step> {
-    let mut rest = page.strip_prefix(&[height])?;
-    let (mut step, mut before, mut total, mut is_past_key) = (Step::End(None), 0, 0_u64, false);
-    while !rest.is_empty() {
-        let other = take_slice(&mut rest)?;
-        let order = if is_past_key { Ordering::Greater } else { other.cmp(key) };
-        if height == 0 {
-            let value = take_slice(&mut rest)?;
-            total += 1;
-            match order {
-                Ordering::Less => before = total,
-                Ordering::Equal => (step, is_past_key) = (Step::End(Some(page.slice_ref(value))), true),
-                Ordering::Greater => is_past_key = true,
-            }
-        } else {
-            let (child_len, number) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
-            // The first child has all keys before the second one.
-            is_past_key = order.is_gt() && matches!(step, Step::Page(..));
-            if !is_past_key {
-                (step, before) = (Step::Page(number, child_len), total);
-            }
-            total = total.checked_add(child_len)?;
+impl Varint {
+    fn of(mut number: u64) -> Self {
+        let mut bytes = [0; 10];
+        let mut last = 0;
+        while number >= 0x80 {
+            bytes[last] = number as u8 | 0x80;
+            number >>= 7;
+            last += 1;
         }
+        bytes[last] = number as u8;
+        Self { bytes, length: last + 1 }
     }
-    *rank = rank.checked_add(before)?;
-    (total == len && (height == 0 || matches!(step, Step::Page(..)))).then_some(step)
+
+    fn as_slice(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
 }
 
 /// The shortest prefix of `after` that is greater than `before`.
-fn shortest_separator(before: &[u8], after: &Bytes) -> Bytes {
+fn shortest_separator<'a>(before: &[u8], after: &'a [u8]) -> &'a [u8] {
     let common = before.iter().zip(after).take_while(|(one, other)| one == other).count();
-    after.slice(..after.len().min(common + 1))
-}
-
-fn put_varint(out: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        out.extend_from_slice(&[number as u8 | 0x80]);
-        number >>= 7;
-    }
-    out.extend_from_slice(&[number as u8]);
+    &after[..after.len().min(common + 1)]
 }
 
 /// Reads at most 49 bits, so that sums of counts cannot overflow.
 fn take_varint(bytes: &mut impl Buf) -> Option<u64> {
+    if let &[byte @ ..0x80, ..] = bytes.chunk() {
+        bytes.advance(1);
+        return Some(byte.into());
+    }
     let mut number = 0;
     for (at, &byte) in bytes.chunk().iter().take(7).enumerate() {
         number |= u64::from(byte & 0x7F) << (7 * at);
@@ -323,7 +340,7 @@ fn take_varint(bytes: &mut impl Buf) -> Option<u64> {
 
 /// Writes bytes behind their length.
 pub(crate) fn put_block(out: &mut BytesMut, block: &[u8]) {
-    put_varint(out, block.len() as u64);
+    out.extend_from_slice(Varint::of(block.len() as u64).as_slice());
     out.extend_from_slice(block);
 }
 

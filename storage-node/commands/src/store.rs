@@ -62,8 +62,15 @@ pub trait Store {
     /// A page of a collection. It must exist.
     fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes>;
 
-    /// Writes or removes a page. The item of the key must be set afterwards.
-    fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Result<()>;
+    /// Writes or removes a page. The item of the key must be set afterwards. With the present content as
+    /// `before`, the store may write only the difference.
+    fn set_page(
+        &mut self,
+        key: &Bytes,
+        number: u64,
+        page: Option<Bytes>,
+        before: Option<Bytes>,
+    ) -> Result<()>;
 
     /// All keys with a prefix that the caller may read, in any order.
     fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>>;

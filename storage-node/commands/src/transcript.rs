@@ -86,8 +86,14 @@ impl Store for RecordingStore<'_> {
         self.store.page(key, number)
     }
 
-    fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Result<()> {
-        self.store.set_page(key, number, page)
+    fn set_page(
+        &mut self,
+        key: &Bytes,
+        number: u64,
+        page: Option<Bytes>,
+        before: Option<Bytes>,
+    ) -> Result<()> {
+        self.store.set_page(key, number, page, before)
     }
 
     fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>> {

@@ -1,6 +1,6 @@
 //! Collections that are changed, but not written to the store yet.
 //!
-//! A transaction keeps them open. Otherwise each of its commands would decode and encode the same pages again. A
+//! A transaction keeps them open. Otherwise each of its commands would read and write the same pages again. A
 //! command borrows such a collection when it opens its key. Any other use of the key saves the collection first.
 
 use std::cell::RefCell;
@@ -9,11 +9,14 @@ use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::node::{Node, Pages, put_block};
+use crate::node::{Node, put_block};
+use crate::pages::Pages;
 use crate::{Item, Kind, Result, Store};
 
 /// The page count and the length at the start of a collection's item.
 pub const HEADER_BYTES: usize = 16;
+/// The length of a root or of the metadata takes at most this much.
+const LENGTH_BYTES: usize = 4;
 
 pub struct UnsavedCollection {
     pub kind: Kind,
@@ -37,19 +40,14 @@ impl UnsavedCollection {
             // The store drops all pages.
             self.pages.count = 0;
         } else {
-            for number in std::mem::take(&mut self.pages.freed) {
-                store.set_page(&self.pages.key, number, None)?;
-            }
+            self.pages.save(store)?;
         }
-        let mut body = BytesMut::new();
-        put_block(&mut body, &self.metadata);
-        for root in &mut self.roots {
-            put_block(&mut body, &root.save(&mut self.pages, store)?);
-        }
-        let mut value = BytesMut::with_capacity(HEADER_BYTES + body.len());
+        let blocks = [&self.metadata].into_iter().chain(self.roots.iter().map(Node::page));
+        let block_bytes: usize = blocks.clone().map(|block| LENGTH_BYTES + block.len()).sum();
+        let mut value = BytesMut::with_capacity(HEADER_BYTES + block_bytes);
         value.put_u64(self.pages.count);
         value.put_u64(length);
-        value.put_slice(&body);
+        blocks.for_each(|block| put_block(&mut value, block));
         let item =
             Item { kind: self.kind, expires_at_ms: self.expires_at_ms, value: value.freeze(), content: 0 };
         store.set(&self.pages.key, Some(item))

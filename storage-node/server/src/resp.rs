@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::clients::Clients;
-use self::cursors::Cursors;
+use self::random_keys::RandomKeys;
 use crate::Operations;
 use crate::connections::{Connections, Listener, reject_with, serve};
 
@@ -34,6 +34,7 @@ mod cursors;
 mod databases;
 pub mod errors;
 mod info;
+mod random_keys;
 mod reply_writer;
 mod retry;
 mod script_commands;
@@ -60,7 +61,7 @@ const MAX_CLIENTS_REACHED: &[u8] = b"-ERR max number of clients reached\r\n";
 pub struct Shared {
     connections: Arc<Connections>,
     clients: Arc<Clients>,
-    cursors: Arc<Cursors>,
+    random_keys: Arc<RandomKeys>,
     failure_logged_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -70,7 +71,7 @@ impl Shared {
         Self {
             connections,
             clients: Arc::default(),
-            cursors: Arc::default(),
+            random_keys: Arc::default(),
             failure_logged_at: Arc::default(),
         }
     }

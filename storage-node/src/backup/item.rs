@@ -1,16 +1,17 @@
 //! Items and pages as they are in backups. The pages of a collection follow its item.
 
 use bytes::Bytes;
-use placement::{Bucket, TableId};
+use placement::{Bucket, BucketRange};
 use proto::v1::Item;
 use state_machine::engine::{StateError, StateResult, StateView};
 use state_machine::item::StoredItem;
-use state_machine::keys::{self, KeyRange};
+use state_machine::keys;
+use state_machine::partition::ordered_keys::OrderedKeys;
+use state_machine::partition::{Descriptor, ItemOrder};
 
-/// Reads the items and pages of a bucket. It can stop in the middle of a collection.
+/// Reads the items and pages of some buckets in key order. It can stop in the middle of a collection.
 pub(super) struct BucketScan {
-    table: TableId,
-    pub bucket: Bucket,
+    part: Descriptor,
     /// No earlier key is left.
     next_key: Bytes,
     /// The next page of this key. 0: its item is next.
@@ -18,8 +19,20 @@ pub(super) struct BucketScan {
 }
 
 impl BucketScan {
-    pub fn new(table: TableId, bucket: Bucket) -> Self {
-        Self { table, bucket, next_key: Bytes::new(), next_page: 0 }
+    pub fn of_bucket(owned: Descriptor, bucket: Bucket) -> Self {
+        Self::new(Descriptor { buckets: BucketRange { first: bucket, last: bucket }, ..owned })
+    }
+
+    /// The scans that read a part of a partition in one pass.
+    pub fn all_of(part: Descriptor) -> Vec<Self> {
+        match part.layout.is(ItemOrder::ByBucket) {
+            true => part.buckets.iter().map(|bucket| Self::of_bucket(part, bucket)).collect(),
+            false => vec![Self::new(part)],
+        }
+    }
+
+    fn new(part: Descriptor) -> Self {
+        Self { part, next_key: Bytes::new(), next_page: 0 }
     }
 
     /// Visits the next items and pages until `bytes_left` is used up. Returns whether there are more. The
@@ -28,27 +41,29 @@ impl BucketScan {
         &mut self,
         view: &dyn StateView,
         bytes_left: &mut usize,
-        mut visit: impl FnMut(&Item),
+        mut visit: impl FnMut(Bucket, &Item),
     ) -> StateResult<bool> {
-        let (table, bucket) = (self.table, self.bucket);
-        let damaged = |why: String| {
-            let what = format!("an item in bucket {} of table {table}", bucket.0);
-            StateError::Damaged { what, why }
-        };
-        let start = keys::item(table, bucket, &self.next_key);
-        let mut items = view.iterate(&KeyRange { start, ..keys::items_of(table, bucket) }, false)?;
-        while let Some((record, value)) = items.current() {
+        let table = self.part.table;
+        let damaged = |why: String| StateError::Damaged { what: format!("an item of table {table}"), why };
+        let mut items = OrderedKeys::items(view, &self.part, [&self.next_key, &[]], false, u64::MAX);
+        while let Some((record, value)) = items.next()? {
             let key = Bytes::copy_from_slice(keys::user_key(record));
             self.next_key = key.clone();
             if *bytes_left == 0 {
                 return Ok(true);
             }
+            if !self.part.includes(&key) {
+                *bytes_left = bytes_left.saturating_sub(record.len() + value.len());
+                continue;
+            }
+            let BucketRange { first, last } = self.part.buckets;
+            let bucket = if first == last { first } else { self.part.bucket_count.bucket_of_key(&key) };
             let item =
                 StoredItem::decode(Bytes::copy_from_slice(value)).map_err(|why| damaged(why.to_string()))?;
             let page_count = item.page_count();
             if self.next_page == 0 {
                 *bytes_left = bytes_left.saturating_sub(record.len() + value.len());
-                visit(&item.into_raw_item(key.clone(), 0));
+                visit(bucket, &item.into_raw_item(key.clone(), 0));
             }
             if page_count > 0 {
                 let rest =
@@ -56,18 +71,18 @@ impl BucketScan {
                 let mut pages = view.iterate(&rest, false)?;
                 while let Some((record, content)) = pages.current() {
                     let (_, number) = keys::parse_page(record)
-                        .ok_or_else(|| damaged("the key of a page is invalid".to_owned()))?;
+                        .filter(|_| !content.is_empty())
+                        .ok_or_else(|| damaged("a page is invalid".to_owned()))?;
                     if *bytes_left == 0 {
                         self.next_page = number;
                         return Ok(true);
                     }
                     *bytes_left = bytes_left.saturating_sub(record.len() + content.len());
-                    visit(&Item::backup_page(key.clone(), number, Bytes::copy_from_slice(content)));
+                    visit(bucket, &Item::backup_page(key.clone(), number, Bytes::copy_from_slice(content)));
                     pages.advance()?;
                 }
             }
             self.next_page = 0;
-            items.advance()?;
         }
         Ok(false)
     }
@@ -83,7 +98,10 @@ mod tests {
 
     #[test]
     fn pages_follow_their_item_with_steps_of_any_size() {
-        let (table, bucket, state) = (TableId(1), Bucket(2), MemoryState::new());
+        let owned = crate::raft::tests::replica_node::descriptor();
+        let table = owned.table;
+        let bucket = Bucket(2);
+        let state = MemoryState::new();
         let header = Bytes::from([3_u64.to_be_bytes(), 9_u64.to_be_bytes()].concat());
         let mut changes = Changes::default();
         for (key, content) in [("", ContentKind::Hash), ("aa", ContentKind::List), ("b", ContentKind::Bytes)]
@@ -96,10 +114,11 @@ mod tests {
         }
         state.write(changes).unwrap();
         for step_bytes in [1, 50, 100, usize::MAX] {
-            let (mut scan, mut found, mut has_more) = (BucketScan::new(table, bucket), Vec::new(), true);
+            let (mut scan, mut found, mut has_more) =
+                (BucketScan::of_bucket(owned, bucket), Vec::new(), true);
             while has_more {
                 let mut bytes_left = step_bytes;
-                has_more = scan.read(&*state, &mut bytes_left, |item| found.push(item.clone())).unwrap();
+                has_more = scan.read(&*state, &mut bytes_left, |_, item| found.push(item.clone())).unwrap();
             }
             let expected = [("", 0), ("", 1), ("", 3), ("aa", 0), ("aa", 1), ("aa", 2), ("b", 0)];
             let expected = expected.map(|(key, page)| (key.as_bytes(), page));

@@ -241,8 +241,9 @@ impl Restorer {
                 self.groups.end_restore();
                 let (engine, owned) = (Arc::clone(self.groups.engine()), target.owned);
                 let started_ms = target.restore.started_ms;
-                let items =
-                    threads::blocking(move || count_items(&*engine, owned.table, owned.buckets, started_ms));
+                let items = threads::blocking(move || {
+                    count_items(&*engine.pin(), owned.table, owned.buckets, started_ms)
+                });
                 items.await.map(Some).map_err(RestoreError::from)
             }
             incomplete => incomplete.map(|_| None),

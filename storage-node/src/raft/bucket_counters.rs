@@ -96,6 +96,7 @@ mod tests {
     use proto::v1::{BatchRequest, GetRequest, PutRequest};
 
     use super::*;
+    use state_machine::partition::ItemLayout;
 
     #[test]
     fn operations_are_counted_by_bucket_and_size_until_they_are_taken() {
@@ -107,6 +108,7 @@ mod tests {
             reshaped_at: 0,
             frozen_for: None,
             version_floor: 0,
+            layout: ItemLayout::default(),
         };
         // The keys are in the buckets 1 and 2.
         let get = GetRequest { key: "bar".into(), ..GetRequest::default() };

@@ -34,6 +34,7 @@ use state_machine::group_state::Bootstrap;
 use state_machine::keys;
 use state_machine::meta::MapCache;
 use state_machine::partition::Descriptor;
+use state_machine::partition::ItemLayout;
 use state_machine::partition::restore::RestoreMarker;
 
 use super::group::{Group, StartError, StartOptions, Timing};
@@ -707,6 +708,7 @@ pub fn first_descriptor(map: &MapCache, partition: PartitionId) -> Option<Descri
         reshaped_at: bootstrap.reshaped_at,
         frozen_for: None,
         version_floor: bootstrap.version_floor,
+        layout: ItemLayout::default(),
     })
 }
 

@@ -45,6 +45,8 @@ const MAX_WRITE_BYTES: usize = 4 << 20;
 const MAX_INLINE_BYTES: usize = 2 << 20;
 /// After such an entry, this many others count as large.
 const SUSPECT_ENTRIES: u32 = 256;
+/// A small entry with changes of this size is slowed down like a large one.
+const MIN_PACED_CHANGE_BYTES: usize = 128 << 10;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
 
@@ -72,6 +74,8 @@ pub struct StateMachine {
     entries_applied: Counter,
     recent_writes: Arc<RecentWrites>,
     suspect_entries: u32,
+    /// The large changes of the last entry, if that was small: a delta, or a move of items. The next one waits for them.
+    unpaced_bytes: usize,
     /// Creates replicas of partitions that are split off.
     split_children: Option<Arc<SplitChildren>>,
     ownership: Ownership,
@@ -100,6 +104,7 @@ impl StateMachine {
             entries_applied: Counter::default(),
             recent_writes: Arc::default(),
             suspect_entries: 0,
+            unpaced_bytes: 0,
             split_children: None,
             ownership: Ownership::default(),
             log: None,
@@ -190,11 +195,12 @@ impl StateMachine {
             if second_reader.is_some() {
                 entry = without_commands(entry);
             }
-            if self.is_paced(size) {
+            let paced_bytes = size + std::mem::take(&mut self.unpaced_bytes);
+            if self.is_paced(paced_bytes) {
                 if !pending.is_empty() || self.state.pending_bytes() > 0 {
                     self.write(&mut pending)?;
                 }
-                turn.pace(&*self.engine, size).await;
+                turn.pace(&*self.engine, paced_bytes).await;
             }
             // What a small entry derives is known only afterwards, so the recent entries stand in for it.
             let is_large = size > MAX_INLINE_BYTES || self.suspect_entries > 0;
@@ -202,6 +208,7 @@ impl StateMachine {
             if let Some(mut reader) = second_reader {
                 entry = reader.complete(entry, 0).await?;
             }
+            let layout = self.state.descriptor().map(|owned| owned.layout);
             let results = self.apply_entry(&entry, is_large);
             let results = results.map_err(|error| match error {
                 ApplyError::State(error) => io::Error::from(error),
@@ -224,10 +231,12 @@ impl StateMachine {
             // A membership is written with its own entry. An index build writes pending changes by
             // itself, and no crash or pinned snapshot may contain entries past a membership that is
             // missing. A partition that is split off is written at once as well, because its keys
-            // wait for it.
+            // wait for it. Reads must know a new layout before any item has it.
             if self.membership_changed
                 || self.state.has_split_children()
                 || self.state.pending_bytes() > MAX_WRITE_BYTES
+                || self.state.descriptor().map(|owned| owned.layout) != layout
+                || self.unpaced_bytes > 0
                 || digest.is_some()
             {
                 self.write(&mut pending)?;
@@ -253,9 +262,13 @@ impl StateMachine {
     fn apply_entry(&mut self, entry: &Entry, is_large: bool) -> Result<Vec<CommandResult>, ApplyError> {
         let before = self.state.pending_bytes();
         let commands = commands_of(entry).cloned();
+        let is_small = commands.as_ref().is_some_and(|commands| commands.len() < MIN_SHARED_BYTES);
         let apply = || self.state.apply(position_of(&entry.log_id), commands, &*self.engine);
         let results = if is_large { threads::block_in_place(apply) } else { apply() };
-        let was_large = self.state.pending_bytes() > before + MAX_INLINE_BYTES;
+        let changed_bytes = self.state.pending_bytes().saturating_sub(before);
+        self.unpaced_bytes =
+            if is_small && changed_bytes >= MIN_PACED_CHANGE_BYTES { changed_bytes } else { 0 };
+        let was_large = changed_bytes > MAX_INLINE_BYTES;
         self.suspect_entries =
             if was_large { SUSPECT_ENTRIES } else { self.suspect_entries.saturating_sub(1) };
         results
@@ -302,6 +315,7 @@ impl StateMachine {
         let applied = self.state.progress().applied.map(log_id_of);
         assert!(meta.last_log_id >= applied, "the snapshot {meta} is older than the state at {applied:?}");
         let _ownership = Arc::clone(&self.ownership).read_owned().await;
+        self.applied.expect_any_layout();
         let (engine, group, bootstrap) = (Arc::clone(&self.engine), self.group, self.bootstrap.clone());
         let (state, membership) = threads::blocking(move || -> StateResult<_> {
             engine.replace(received.files())?;

@@ -57,7 +57,7 @@ impl Router {
     }
 
     /// The disk of any node with a replica counts: a node that cannot write its log stops.
-    fn full_disk(&self, group: &Group) -> Option<Failure> {
+    pub(crate) fn full_disk(&self, group: &Group) -> Option<Failure> {
         let node = match self.parts.disk.is_nearly_full() {
             true => self.parts.node,
             false => self.parts.peers.liveness().nearly_full(|| group.nodes())?,

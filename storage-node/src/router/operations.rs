@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use super::context::Context;
 use super::in_flight::InFlightRequests;
+use super::last_keys::LastKeys;
 use super::limits::Limits;
 use super::map_refresh::MapRefresh;
 use super::numbering::{Number, Numbering};
@@ -77,6 +78,7 @@ pub struct Router {
     pub(super) leader_hints: Mutex<HashMap<PartitionId, NodeId>>,
     /// The read snapshots of scans and queries on this node.
     pub(super) read_snapshots: Arc<ReadSnapshots>,
+    pub(super) last_keys: Arc<LastKeys>,
     numbering: Numbering,
 }
 
@@ -139,6 +141,7 @@ impl Router {
             leader_hints: Mutex::default(),
             in_flight: InFlightRequests::default(),
             read_snapshots: Arc::default(),
+            last_keys: Arc::default(),
             numbering: Numbering::default(),
         })
     }

@@ -122,7 +122,7 @@ pub(super) async fn read_local(
         let ranges: Vec<ValueRange> = request.ranges.iter().cloned().map(Into::into).collect();
         let clocks = source.clocks_of(&snapshot);
         let query = IndexQuery { definition: &definition, ranges: &ranges, request: &request, clocks };
-        Ok(index_page(&*snapshot.state, &source.wanted, &query)?)
+        Ok(index_page(&*snapshot.state, &source.wanted_in(&snapshot), &query)?)
     })
     .await
 }

@@ -325,21 +325,36 @@ impl SnapshotSource<'_> {
         Clocks { partition_ms: snapshot.clock_ms, ..self.clocks }
     }
 
+    /// The requested buckets, with the layout that a snapshot has.
+    pub(super) fn wanted_in(&self, snapshot: &ReadSnapshot) -> Descriptor {
+        Descriptor { layout: snapshot.owned.layout, ..self.wanted }
+    }
+
     /// Returns the held snapshot, or takes a new one and holds it if the request asks for that.
     pub(super) fn snapshot(&self) -> Result<Arc<ReadSnapshot>, LocalError> {
         let now = clock::now();
         let pin = || {
             // Read the revision before the state, so that the state is at least as new.
             let revision = self.group.applied().progress().counter;
+            let layout = || self.group.applied().descriptor().map(|owned| owned.layout);
+            let before = layout();
             let state = if self.may_block { self.group.pin() } else { self.group.engine().pin_cached() };
+            let layout = before.filter(|_| layout() == before).ok_or(LocalError::WrongEpoch)?;
+            let owned = Descriptor { layout, ..self.owned };
             let group = self.group.group;
-            ReadSnapshot { group, state, owned: self.owned, clock_ms: self.clocks.partition_ms, revision }
+            Ok::<_, LocalError>(ReadSnapshot {
+                group,
+                state,
+                owned,
+                clock_ms: self.clocks.partition_ms,
+                revision,
+            })
         };
-        let Some(reference) = self.reference else { return Ok(Arc::new(pin())) };
+        let Some(reference) = self.reference else { return Ok(Arc::new(pin()?)) };
         match (self.snapshots.find(&reference.id, &self.wanted, now), reference.action()) {
             (Ok(snapshot), _) => Ok(snapshot),
             (Err(_), Action::Create) => {
-                self.snapshots.hold(self.user, reference, pin(), now).map_err(LocalError::Failed)
+                self.snapshots.hold(self.user, reference, pin()?, now).map_err(LocalError::Failed)
             }
             (Err(up_to), Action::Use | Action::Release) => {
                 Err(LocalError::Failed(failure::snapshot_expired(up_to)))

@@ -8,7 +8,7 @@ use proto::failure;
 use proto::v1::read_snapshot_ref::Action;
 use proto::v1::{Failure, IndexHit, IndexPage, IndexPosition, ScanPage, ScanPageRequest, ScanRequest};
 use state_machine::access::common_prefix;
-use state_machine::partition::read::{count_items, scan_page};
+use state_machine::partition::read::{count_items, estimate_items, scan_page};
 use state_machine::partition::selection::Selection;
 use tokio::time::Instant;
 
@@ -135,7 +135,7 @@ pub(super) fn request_for(partition: PartitionId, buckets: BucketRange) -> ScanP
 
 /// Reads a partition's part of a page from a replica of this node.
 pub(super) async fn read_local(
-    request: ScanPageRequest,
+    mut request: ScanPageRequest,
     router: &Router,
     group: &Arc<Group>,
     permit: &Permit,
@@ -158,16 +158,21 @@ pub(super) async fn read_local(
         value_copies: value_copies(&request.paths).map_err(LocalError::Failed)?,
         ..request.scope()
     };
+    let table = group.applied().descriptor().ok_or(LocalError::WrongEpoch)?.table;
+    let last_keys = Arc::clone(&router.last_keys);
+    last_keys.resolve(table, &mut request);
     pages::read_page(router, group, permit, scope, deadline, move |source| {
         let snapshot = source.snapshot()?;
         let clocks = source.clocks_of(&snapshot);
-        let page = match request.count_only {
-            true => {
-                let limits = (request.limit, request.max_bytes);
-                count_items(&*snapshot.state, &source.wanted, limits, clocks.partition_ms)?
-            }
-            false => scan_page(&*snapshot.state, &source.wanted, &request, clocks)?,
+        let state = &*snapshot.state;
+        let wanted = &source.wanted_in(&snapshot);
+        let limits = (request.limit, request.max_bytes);
+        let page = match (request.count_only, &request.snapshot) {
+            (true, Some(_)) => count_items(state, wanted, &request.start, limits, clocks.partition_ms)?,
+            (true, None) => estimate_items(state, wanted, limits, clocks.partition_ms)?,
+            (false, _) => scan_page(state, wanted, &request, clocks)?,
         };
+        last_keys.record(table, &request, &page);
         match page.failure {
             Some(failure) => Err(LocalError::Failed(failure)),
             None => Ok(ScanPage { revision: snapshot.revision, ..page }),

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use placement::{Bucket, BucketRange, PartitionId, after_prefix};
+use placement::{Bucket, BucketRange, PartitionId, Table, after_prefix};
 use proto::Right;
 use proto::failure;
 use proto::v1::{ClearRequest, Failure, KeyCount, KeyCounting, Reason, ScanPage, ScanPageRequest};
+use state_machine::partition::ItemOrder;
 
 use super::context::Context;
 use super::operations::{Router, deadline_exceeded};
@@ -17,12 +19,10 @@ use super::read_snapshots::{self, SnapshotGuard, SnapshotHandle};
 use super::scan;
 use super::table_lookup::AdmittedRead;
 use crate::admission::Permit;
-use crate::seams::{clock, runtime};
+use crate::seams::runtime;
 use crate::security::access::Action;
 
-/// How long one counting request to a partition should take.
-const COUNT_STEP_DURATION: Duration = Duration::from_millis(50);
-/// In a partition with more keys, or more bytes, the number of keys is estimated.
+/// One request counts at most this many keys and bytes. A quick count estimates the rest of its partition.
 const MAX_COUNTED_KEYS: u64 = 100_000;
 const MAX_COUNTED_BYTES: u64 = 256 << 20;
 
@@ -129,63 +129,87 @@ impl Router {
         buckets: BucketRange,
         snapshot: &SnapshotHandle,
     ) -> Result<KeyCount, PageError> {
-        let (mut count, mut step) = (0, 1_u16);
-        let mut remaining = buckets;
+        let mut count = 0;
+        let mut start = Bytes::new();
         loop {
             if context.remaining().is_zero() {
                 return Err(PageError::Failed(deadline_exceeded()));
             }
-            let last = Bucket(remaining.first.0.saturating_add(step - 1)).min(buckets.last);
             let request = ScanPageRequest {
                 count_only: true,
-                snapshot: snapshot.reference(remaining.first > buckets.first),
-                ..scan::request_for(partition, BucketRange { first: remaining.first, last })
+                snapshot: snapshot.reference(!start.is_empty()),
+                start,
+                limit: MAX_COUNTED_KEYS,
+                max_bytes: MAX_COUNTED_BYTES,
+                ..scan::request_for(partition, buckets)
             };
-            let began = clock::now();
-            count += self.fetch_page(context, permit, request).await?.count;
-            if last == buckets.last {
+            let page = self.fetch_page(context, permit, request).await?;
+            count += page.count;
+            if !page.more {
                 return Ok(KeyCount { keys: count, is_estimate: false });
             }
-            remaining.first = Bucket(last.0 + 1);
-            step =
-                if began.elapsed() < COUNT_STEP_DURATION { step.saturating_mul(2) } else { step.div_ceil(2) };
+            start = page.last_examined_key;
         }
     }
 
-    /// Keys of one bucket with a prefix in key order, after the first key with a given hash: see
-    /// [`state_machine::partition::read::key_hash`]. One admitted read may have several buckets.
+    /// The only partition of a table. None: it has several.
+    pub fn only_partition(&self, table: &Table) -> Option<PartitionId> {
+        let map = self.map();
+        map.owner_of(table.id, Bucket(0))
+            .filter(|first| first.buckets.count() == table.buckets.get())
+            .map(|only| only.id)
+    }
+
+    /// Whether keys of a table are stored in a single order, or soon will be. Reading one bucket then costs as much
+    /// as all.
+    pub fn has_single_order(&self, table: &Table) -> bool {
+        let replica =
+            self.only_partition(table).and_then(|only| self.parts.groups.get(only)?.applied().descriptor());
+        replica.is_some_and(|owned| !owned.layout.is(ItemOrder::ByBucket))
+            || self.map().item_order(table.id) == Some(ItemOrder::Single)
+    }
+
+    /// The next keys with a prefix in one bucket, in key order. Without a bucket, these are the keys of a table with
+    /// one partition. One admitted read may have several buckets.
     pub async fn keys_of_bucket(
         self: &Arc<Self>,
         context: &Context,
         AdmittedRead { table, prefix, permit }: &AdmittedRead<'_>,
-        bucket: Bucket,
+        bucket: Option<Bucket>,
         from: FromKey,
         limit: u64,
     ) -> Result<ScanPage, Failure> {
+        let all = BucketRange { first: Bucket(0), last: Bucket(table.buckets.get() - 1) };
+        let buckets = bucket.map_or(all, |bucket| BucketRange { first: bucket, last: bucket });
+        let (start, after_hash) = match from {
+            FromKey::At(key) => (key, None),
+            FromKey::AfterHash(hash) => (Bytes::new(), Some(hash)),
+        };
         loop {
             let id = self.find_table(table.name.as_str())?.id;
             let map = self.map();
-            let Some(partition) = map.owner_of(id, bucket) else {
+            let Some(partition) = map.owner_of(id, buckets.first) else {
                 pause(context).await?;
                 continue;
             };
-            let (start, after_hash) = match &from {
-                FromKey::First => (bytes::Bytes::new(), None),
-                FromKey::At(key) => (key.clone(), None),
-                FromKey::AfterHash(hash) => (bytes::Bytes::new(), Some(*hash)),
-            };
-            let request = ScanPageRequest {
-                start: start.max(bytes::Bytes::copy_from_slice(prefix)),
+            if partition.buckets.last < buckets.last {
+                return Err(map_changed());
+            }
+            let mut request = ScanPageRequest {
+                start: start.clone().max(Bytes::copy_from_slice(prefix)),
                 end: after_prefix(prefix),
                 after_hash,
                 keys_only: true,
                 limit,
                 max_bytes: self.limits().page_bytes,
-                bucket: Some(bucket.0.into()),
-                ..scan::request_for(partition.id, BucketRange { first: bucket, last: bucket })
+                ..scan::request_for(partition.id, buckets)
             };
-            match self.fetch_page(context, permit, request).await {
-                Ok(page) => return Ok(page),
+            self.last_keys.resolve(id, &mut request);
+            match self.fetch_page(context, permit, request.clone()).await {
+                Ok(page) => {
+                    self.last_keys.record(id, &request, &page);
+                    return Ok(page);
+                }
                 Err(PageError::Failed(failure)) => return Err(failure),
                 Err(PageError::MapChanged | PageError::SnapshotEndsAt(_)) => pause(context).await?,
             }
@@ -237,15 +261,15 @@ impl Router {
 /// The start position in a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromKey {
-    /// At its first key.
-    First,
     /// At this key or the next one.
-    At(bytes::Bytes),
-    /// After the first key with this hash.
+    At(Bytes),
+    /// After the first key with this [hash](state_machine::partition::read::key_hash). 0: at the first key.
     AfterHash(u64),
 }
 
 impl FromKey {
+    pub const FIRST: Self = Self::At(Bytes::new());
+
     pub fn after(key: &[u8]) -> Self {
         Self::At(scan::next_key(key))
     }
@@ -254,11 +278,12 @@ impl FromKey {
 /// Waits before a read begins again.
 pub(super) async fn pause(context: &Context) -> Result<(), Failure> {
     if context.remaining().is_zero() {
-        return Err(Failure::new(
-            Reason::Interrupted,
-            "the partition map changed during the operation: retry it",
-        ));
+        return Err(map_changed());
     }
     tokio::time::sleep(Duration::from_millis(runtime::random_between(5, 20))).await;
     Ok(())
+}
+
+fn map_changed() -> Failure {
+    Failure::new(Reason::Interrupted, "the partition map changed during the operation: retry it")
 }

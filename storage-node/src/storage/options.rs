@@ -144,6 +144,11 @@ impl RocksStateOptions {
             Cache::new_lru_cache(self.block_cache_bytes)
         };
         options.create_if_missing(true);
+        options.set_merge_operator(
+            "delta",
+            |_, record, deltas| Some(state_machine::delta::merge(record, &Vec::from_iter(deltas))),
+            |_, _, deltas| Some(Vec::from_iter(deltas).concat()),
+        );
         if let Some(cipher) = &self.cipher {
             options.set_env(&cipher.env());
         }

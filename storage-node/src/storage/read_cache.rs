@@ -231,7 +231,7 @@ impl StateEngine for ReadCache {
         let mut begun = Vec::new();
         for change in &changes.changes {
             match change {
-                Change::Put(key, _) | Change::Delete(key) if is_cacheable(key) => {
+                Change::Put(key, _) | Change::Delta(key, _) | Change::Delete(key) if is_cacheable(key) => {
                     let shard = self.shard(key);
                     shard.lock().begin(Some(key));
                     begun.push(shard);

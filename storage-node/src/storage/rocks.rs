@@ -230,6 +230,7 @@ fn batch_of(changes: impl ExactSizeIterator<Item: Borrow<Change>>, bytes: usize)
     for change in changes {
         match change.borrow() {
             Change::Put(key, value) => batch.put(key, value),
+            Change::Delta(key, delta) => batch.merge(key, delta),
             Change::Delete(key) => batch.delete(key),
             Change::DeleteRange(range) => batch.delete_range(&range.start, &range.end),
         }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use placement::{Bucket, BucketRange, PartitionId, TableId};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use state_machine::delta::Delta;
 use state_machine::engine::{Changes, PinnedState, StateEngine, StateError, StateView};
 use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::memory::MemoryState;
@@ -447,5 +448,49 @@ fn a_read_that_must_not_block_fails_for_a_key_in_a_file() {
         let value = state.get(&key).unwrap();
         assert!(value.is_some() && state.is_cached(&key));
         assert_eq!(state.pin_cached().get(&key).unwrap(), value);
+    }
+}
+
+#[test]
+fn each_kind_of_read_applies_the_deltas_in_all_files() {
+    // The second record is in a blob file.
+    for bytes in [1_000, 100_000] {
+        let folder = TempDir::new().unwrap();
+        let mut state = open(folder.path(), u64::MAX);
+        let key = keys::item(TABLE, Bucket(1), b"k");
+        let mut value = vec![7; bytes];
+        let mut changes = Changes::default();
+        changes.put(key.clone(), value.clone().into());
+        state.write(changes).unwrap();
+        for step in 0..8 {
+            if step % 2 == 0 {
+                // This flushes the memtable, and empties the block cache.
+                drop(state);
+                state = open(folder.path(), u64::MAX);
+            }
+            let old = value.clone();
+            let earlier = state.pin();
+            value.insert(step * 100, 1);
+            let mut changes = Changes::default();
+            changes.delta(key.clone(), Delta::between(&old, &value).unwrap().into_bytes());
+            state.write(changes).unwrap();
+            if step == 5 {
+                state.compact();
+            }
+            let cached = state.pin_cached();
+            let first = cached.iterate(&keys::items_of(TABLE, Bucket(1)), false);
+            for found in [
+                first.map(|first| first.current().map(|(_, value)| Bytes::copy_from_slice(value))),
+                cached.get(&key),
+            ] {
+                assert!(
+                    matches!(found, Err(StateError::WouldBlock)) || found.unwrap().unwrap() == value,
+                    "{bytes} bytes, step {step}"
+                );
+            }
+            assert_eq!(state.get(&key).unwrap().unwrap(), value);
+            assert_eq!(all(&*state)[&key], value);
+            assert_eq!(earlier.get(&key).unwrap().unwrap(), old);
+        }
     }
 }

@@ -16,7 +16,7 @@ use state_machine::change::ChangeKind;
 use state_machine::change::ChangeRef;
 use state_machine::engine::{PinnedState, StateError, StateView};
 use state_machine::item::StoredItem;
-use state_machine::keys::{self, GroupRecord};
+use state_machine::keys;
 use state_machine::partition::{Descriptor, Progress};
 use state_machine::watch::interest::Interest;
 use state_machine::watch::reader::{self, HistoryError, Page};
@@ -26,6 +26,7 @@ use super::remote::decode_position;
 use crate::memory::{Holder, Purpose, UserId};
 use crate::raft::Group;
 use crate::raft::feed::Subscription;
+use crate::raft::groups::descriptor_in;
 use crate::raft::signal::Signal;
 use crate::router::Router;
 
@@ -138,6 +139,8 @@ struct ItemSnapshot {
     clock_ms: u64,
     /// The revision of the snapshot.
     counter: u64,
+    /// The watched buckets and their layout. None: the partition has never changed.
+    watched: Option<Descriptor>,
     /// The buckets that remain, and the key at which to continue in the first of them.
     remaining: BucketRange,
     next_key: Bytes,
@@ -265,14 +268,16 @@ impl PartitionWatch {
 
     fn take_snapshot(&self, at_least: u64) -> Result<Option<ItemSnapshot>, WatchEnd> {
         let pinned = self.group.pin();
-        self.check_ownership(&*pinned)?;
+        let buckets = self.partition.buckets;
+        let watched = self.check_ownership(&*pinned)?.map(|owned| Descriptor { buckets, ..owned });
         let progress = Progress::read(&*pinned, self.partition.id)?;
         let (clock_ms, counter) = (progress.clock_ms, progress.counter);
         let snapshot = ItemSnapshot {
             pinned,
             clock_ms,
             counter,
-            remaining: self.partition.buckets,
+            watched,
+            remaining: watched.as_ref().map_or(buckets, Descriptor::item_places),
             next_key: Bytes::new(),
         };
         Ok((counter >= at_least).then_some(snapshot))
@@ -338,21 +343,15 @@ impl PartitionWatch {
     }
 
     /// After a split, another partition's revisions apply to some of these buckets. The watch of
-    /// this partition then ends at its position, and two new ones continue.
-    fn check_ownership(&self, view: &dyn StateView) -> Result<(), WatchEnd> {
+    /// this partition then ends at its position, and two new ones continue. Returns the stored descriptor.
+    fn check_ownership(&self, view: &dyn StateView) -> Result<Option<Descriptor>, WatchEnd> {
         // The state of a stopped replica may have been deleted before it was pinned.
         if self.group.applied().feed().is_closed() {
             return Err(WatchEnd::ReplicaLost);
         }
-        let record = keys::group_record(self.partition.id, GroupRecord::Descriptor);
-        let Some(bytes) = view.get(&record)? else { return Ok(()) };
-        match Descriptor::decode(&bytes) {
-            Ok(owned) if owned.covers(self.partition.buckets) => Ok(()),
-            Ok(_) => Err(WatchEnd::ReplicaLost),
-            Err(why) => {
-                let what = format!("the descriptor of partition {}", self.partition.id);
-                Err(StateError::Damaged { what, why }.into())
-            }
+        match descriptor_in(self.partition.id, view)? {
+            Some(owned) if !owned.covers(self.partition.buckets) => Err(WatchEnd::ReplicaLost),
+            owned => Ok(owned),
         }
     }
 
@@ -415,7 +414,7 @@ impl PartitionWatch {
                 }
                 let matching = self.matching_interests(key);
                 bytes += (EXAMINED_ITEM_BYTES + value.len() + self.interests.len()) / EXAMINED_BYTES_PER_BYTE;
-                if !matching.is_empty() {
+                if !matching.is_empty() && items.watched.is_none_or(|watched| watched.includes(key)) {
                     let item = StoredItem::decode(Bytes::copy_from_slice(value)).map_err(|why| {
                         let what = format!("the item {:?}", String::from_utf8_lossy(key));
                         StateError::Damaged { what, why: why.to_string() }

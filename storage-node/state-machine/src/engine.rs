@@ -25,6 +25,8 @@ pub struct Changes {
 pub enum Change {
     /// Sets the value of a key.
     Put(Bytes, Bytes),
+    /// Applies a [delta](crate::delta) to an existing page.
+    Delta(Bytes, Bytes),
     /// Deletes a key.
     Delete(Bytes),
     DeleteRange(KeyRange),
@@ -35,6 +37,12 @@ impl Changes {
     pub fn put(&mut self, key: Bytes, value: Bytes) {
         self.bytes += key.len() + value.len();
         self.changes.push(Change::Put(key, value));
+    }
+
+    /// See [`Change::Delta`].
+    pub fn delta(&mut self, key: Bytes, delta: Bytes) {
+        self.bytes += key.len() + delta.len();
+        self.changes.push(Change::Delta(key, delta));
     }
 
     /// Deletes a key.

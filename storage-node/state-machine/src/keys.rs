@@ -19,7 +19,8 @@
 //! ```
 //!
 //! The key contains the bucket, not the partition. So a partition is split without moving data, its
-//! data is one key range, and an ordered scan merges one sorted iterator per bucket.
+//! data is one key range, and an ordered scan merges one sorted iterator per bucket. A table that
+//! stays in one partition has all items in its first bucket: see [`crate::partition::layout`].
 
 use bytes::{BufMut, Bytes, BytesMut};
 use placement::{Bucket, BucketRange, PartitionId, TableId};
@@ -62,6 +63,8 @@ pub enum GroupRecord {
     HistoryFloors = 10,
     /// The progress of the restore from a backup. It exists until the group has its first state.
     Restore = 11,
+    /// The next record that moves to another layout.
+    ReorderPosition = 12,
 }
 
 /// A range of keys: `start` is included, `end` is not.
@@ -121,6 +124,11 @@ impl KeyRange {
             true => Self { start: self.start.clone(), end: Bytes::copy_from_slice(key) },
             false => Self { start: [key, &[0]].concat().into(), end: self.end.clone() },
         }
+    }
+
+    /// The part from a key on. None: it is empty.
+    pub fn starting_at(self, key: &Bytes) -> Option<Self> {
+        Some(Self { start: self.start.max(key.clone()), end: self.end }).filter(|rest| !rest.is_empty())
     }
 
     /// Whether all keys of the other range are in this one.
@@ -199,11 +207,6 @@ pub fn page(table: TableId, bucket: Bucket, key: &[u8], number: u64) -> Bytes {
 /// Whether it is the key of a page.
 pub fn is_page(key: &[u8]) -> bool {
     key.get(PREFIX_BYTES - 1) == Some(&PAGE)
-}
-
-/// The key of the item that a page belongs to.
-pub fn item_of_page(page: &[u8]) -> Option<Vec<u8>> {
-    Some([page.get(..PREFIX_BYTES - 1)?, &[ITEM], parse_page(page)?.0].concat())
 }
 
 /// The user's key and the number in the key of a page.

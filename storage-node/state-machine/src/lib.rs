@@ -13,6 +13,7 @@
 
 pub mod access;
 pub mod change;
+pub mod delta;
 pub mod engine;
 pub mod group_state;
 pub mod incremental;

@@ -67,6 +67,10 @@ impl StateEngine for MemoryState {
                 Change::Put(key, value) => {
                     live.insert(key, value);
                 }
+                Change::Delta(key, delta) => {
+                    let value = crate::delta::merge(live.get(&key).map(|value| &value[..]), &[&delta]);
+                    live.insert(key, value.into());
+                }
                 Change::Delete(key) => {
                     live.remove(&key);
                 }

@@ -80,13 +80,13 @@ fn check_pages(store: &MemoryStore) -> u8 {
     };
     let mut body = item.value.slice(HEADER_BYTES..);
     let root = take_block(&mut body).and_then(|_| Node::decode(take_block(&mut body)?)).unwrap();
-    let (header, height) = (Header::of(&item.value).unwrap(), root.height);
+    let (header, height) = (Header::of(&item.value).unwrap(), root.height());
     assert_eq!(header.length, root.len());
     let mut nodes = vec![root];
     while let Some(node) = nodes.pop() {
         assert!(node.width() > 0);
-        assert!(!node.is_leaf() || node.width() == 1 || node.bytes() <= PAGE_BYTES);
-        for child in node.children {
+        assert!(!node.is_leaf() || node.width() == 1 || node.page().len() <= PAGE_BYTES);
+        for child in (0..node.lengths().len()).map(|at| node.child(at)) {
             assert!(child.page <= header.page_count && unreached.remove(&child.page));
             nodes.push(Node::decode(store.pages[&(KEY.clone(), child.page)].clone()).unwrap());
         }
@@ -202,13 +202,13 @@ fn a_queue_does_not_grow_with_its_age() {
         let (mut store, job) = (MemoryStore::default(), "j".repeat(1100));
         for round in 0..1500 {
             store.run_line(&format!("{push} k {job}{round}"));
-            if let Some(oldest) = usize::checked_sub(round, 500) {
+            if let Some(oldest) = usize::checked_sub(round, 700) {
                 assert_eq!(store.run_line(&format!("{pop} k")), Reply::bulk(format!("{job}{oldest}")));
-                assert!(store.pages.len() < 550, "{} pages in round {round}", store.pages.len());
+                assert!(store.pages.len() < 750, "{} pages in round {round}", store.pages.len());
             }
         }
         assert_eq!(check_pages(&store), 2);
-        store.run_line(&format!("{pop} k 499"));
+        store.run_line(&format!("{pop} k 699"));
         assert!(store.pages.is_empty());
     }
 }

@@ -5,15 +5,13 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use super::Entry;
-use crate::node::{Child, MIN_PAGE_BYTES, Node, PAGE_BYTES, Pages};
+use crate::node::{MIN_PAGE_BYTES, Node, PAGE_BYTES};
+use crate::pages::Pages;
 use crate::{Context, Error, Result, Store};
 
-/// The first searches of a read leave the pages encoded. Decoding costs more, and pays only if they are used again.
-const MAX_DIRECT_SEARCHES: usize = 2;
-/// Once a command holds this much memory, its searches keep only their last leaf.
-const MAX_SEARCH_BYTES: usize = 16 << 20;
-/// The work of an insertion into pages that are decoded already.
+/// The work of an insertion into pages that are loaded already.
 const INSERT_WORK_BYTES: usize = 256;
+const COPIED_BYTES_PER_WORK: usize = 8;
 
 /// A tree of a collection. It is ordered either by its keys, or only by rank: then all keys are empty.
 pub struct Tree<'t, 'c> {
@@ -55,38 +53,28 @@ impl<'c> Tree<'_, 'c> {
 
     /// The rank and the value of a key.
     pub fn search(&mut self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
-        self.pages.searches += 1;
-        let keeps_pages = !self.context.only_reads() || self.pages.searches > MAX_DIRECT_SEARCHES;
-        let (mut node, mut rank) = (&mut *self.root, 0);
+        let mut node = &*self.root;
+        let mut rank = 0;
         while !node.is_leaf() {
-            let at = child_with_key(node, key);
-            rank += node.children.iter().take(at).map(|child| child.len).sum::<u64>();
-            if !keeps_pages && node.children[at].node.is_none() {
-                let (within, value) =
-                    self.pages.search(&node.children[at], node.height, key, self.context.store)?;
-                return Ok((rank.saturating_add(within), value));
-            }
-            let child = &mut node.children[at];
-            if node.height == 1 && child.node.is_none() && self.context.store.held_bytes() > MAX_SEARCH_BYTES
-            {
-                node = self.pages.read_leaf(child, self.context.store)?;
-                break;
-            }
-            node = child.load(self.pages, node.height, self.context.store)?;
+            let at = node.child_with_key(key);
+            rank += node.lengths()[..at].iter().sum::<u64>();
+            let child = node.child(at);
+            node = self.pages.load_for_search(child, self.context.store)?;
         }
-        let at = node.entries.partition_point(|(other, _)| other[..] < *key);
-        let found = node.entries.get(at).filter(|(other, _)| other == key);
-        Ok((rank + at as u64, found.map(|(_, value)| value.clone())))
+        Ok(match node.search(key) {
+            Ok(at) => (rank + at as u64, Some(node.value(at))),
+            Err(at) => (rank + at as u64, None),
+        })
     }
 
     /// The entry with a rank.
     pub fn at(&mut self, mut rank: u64) -> Result<Option<Entry>> {
-        let mut node = &mut *self.root;
+        let mut node = &*self.root;
         while !node.is_leaf() {
-            let at = child_with_rank(node, &mut rank);
-            node = node.children[at].load(self.pages, node.height, self.context.store)?;
+            let child = node.child(child_with_rank(node, &mut rank));
+            node = self.pages.load(child, self.context.store)?;
         }
-        Ok(usize::try_from(rank).ok().and_then(|rank| node.entries.get(rank)).cloned())
+        Ok((rank < node.len()).then(|| node.entry(rank as usize)))
     }
 
     /// The entries with these ranks. They count towards the memory of the command.
@@ -132,14 +120,13 @@ impl<'c> Tree<'_, 'c> {
     /// Removes the entries with these ranks. Only the leaves at both ends are read.
     pub fn remove_range(&mut self, ranks: Range<u64>) -> Result<()> {
         remove(self.root, ranks, self.pages, self.context.store)?;
-        while !self.root.is_leaf() && self.root.children.len() < 2 {
-            *self.root = match self.root.children.pop() {
-                Some(mut only) => {
-                    self.pages.free_page(&only);
-                    std::mem::take(only.load(self.pages, self.root.height, self.context.store)?)
-                }
-                None => Node::default(),
-            };
+        while !self.root.is_leaf() && self.root.width() == 1 {
+            let only = self.root.child(0);
+            *self.root = self.pages.take(only, self.context.store)?;
+            self.pages.free(only.page);
+        }
+        if self.root.width() == 0 {
+            *self.root = Node::default();
         }
         Ok(())
     }
@@ -153,29 +140,24 @@ impl<'c> Tree<'_, 'c> {
         let bytes = entry.0.len() + entry.1.len();
         self.context.store.charge(INSERT_WORK_BYTES + bytes)?;
         self.context.hold(bytes)?;
-        let before = insert(self.root, position, entry, self.pages, self.context.store)?;
+        let before = insert(self.root, position, &entry, self.pages, self.context.store)?;
         loop {
-            let mut children = self.root.split();
-            if children.is_empty() {
+            let parts = self.root.split();
+            if parts.is_empty() {
                 return Ok(before);
             }
-            let height = self.root.height + 1;
-            children.insert(0, Child::new(Bytes::new(), std::mem::take(self.root)));
-            *self.root = Node { height, entries: Vec::new(), children };
+            *self.root = Node::above(self.pages.add(std::mem::take(self.root)));
+            add_children(self.root, 1, parts, self.pages);
         }
     }
 }
 
-/// The index of the child that may have a key. An inner node has at least one child.
-fn child_with_key(node: &Node, key: &[u8]) -> usize {
-    node.children.get(1..).unwrap_or_default().partition_point(|child| child.separator[..] <= *key)
-}
-
 /// The index of the child that has a rank, or of the last one. The rank becomes that within the child.
 fn child_with_rank(node: &Node, rank: &mut u64) -> usize {
+    let lengths = node.lengths();
     let mut at = 0;
-    while at + 1 < node.children.len() && *rank >= node.children[at].len {
-        *rank -= node.children[at].len;
+    while at + 1 < lengths.len() && *rank >= lengths[at] {
+        *rank -= lengths[at];
         at += 1;
     }
     at
@@ -184,16 +166,17 @@ fn child_with_rank(node: &Node, rank: &mut u64) -> usize {
 /// The children that have some of these ranks, by index, with the ranks within them.
 fn children_with_ranks(node: &Node, ranks: &Range<u64>) -> Vec<(usize, Range<u64>)> {
     let mut first = 0;
-    let within = node.children.iter().map(|child| {
-        let within = ranks.start.saturating_sub(first)..ranks.end.saturating_sub(first).min(child.len);
-        first += child.len;
+    let within = node.lengths().iter().map(|length| {
+        let within = ranks.start.saturating_sub(first)..ranks.end.saturating_sub(first).min(*length);
+        first += length;
         within
     });
     within.enumerate().filter(|(_, within)| !within.is_empty()).collect()
 }
 
-fn entries_with_ranks(leaf: &Node, ranks: &Range<u64>) -> Range<usize> {
-    let end = ranks.end.min(leaf.entries.len() as u64);
+/// An inner node has none.
+fn entries_with_ranks(node: &Node, ranks: &Range<u64>) -> Range<usize> {
+    let end = if node.is_leaf() { ranks.end.min(node.len()) } else { 0 };
     ranks.start.min(end) as usize..end as usize
 }
 
@@ -205,20 +188,18 @@ fn scan<'c>(
     context: &mut Context<'c>,
     visit: &mut Visitor<'_, 'c>,
 ) -> Result<ControlFlow<()>> {
-    let mut entries = node.entries[entries_with_ranks(node, &ranks)].iter();
-    while let Some(entry) = if reverse { entries.next_back() } else { entries.next() } {
-        if visit(context, entry)?.is_break() {
+    let mut entries = entries_with_ranks(node, &ranks);
+    while let Some(at) = if reverse { entries.next_back() } else { entries.next() } {
+        if visit(context, &node.entry(at))?.is_break() {
             return Ok(ControlFlow::Break(()));
         }
     }
     let mut children = children_with_ranks(node, &ranks).into_iter();
     while let Some((at, ranks)) = if reverse { children.next_back() } else { children.next() } {
-        let child = &node.children[at];
-        let flow = match &child.node {
+        let child = node.child(at);
+        let flow = match pages.loaded(child) {
             Some(loaded) => scan(loaded, ranks, reverse, pages, context, visit)?,
-            None => {
-                scan(&pages.read(child, node.height, context.store)?, ranks, reverse, pages, context, visit)?
-            }
+            None => scan(&pages.read(child, context.store)?, ranks, reverse, pages, context, visit)?,
         };
         if flow.is_break() {
             return Ok(flow);
@@ -230,64 +211,85 @@ fn scan<'c>(
 fn insert(
     node: &mut Node,
     mut position: Position,
-    entry: Entry,
-    pages: &Pages,
+    entry: &Entry,
+    pages: &mut Pages,
     store: &mut dyn Store,
 ) -> Result<Option<Bytes>> {
+    charge_copy(node, store)?;
+    let (key, value) = entry;
     if node.is_leaf() {
-        let at = match position {
-            Position::Rank(rank) => rank.min(node.entries.len() as u64) as usize,
-            Position::Key => match node.entries.binary_search_by(|(key, _)| key.cmp(&entry.0)) {
-                Ok(at) => return Ok(Some(std::mem::replace(&mut node.entries[at].1, entry.1))),
-                Err(at) => at,
-            },
+        let found = match position {
+            Position::Rank(rank) => Err(rank.min(node.len()) as usize),
+            Position::Key => node.search(key),
         };
-        node.entries.insert(at, entry);
-        return Ok(None);
+        let before = found.ok().map(|at| node.value(at));
+        node.set_entry(found.map_or_else(|at| at..at, |at| at..at + 1), key, value);
+        return Ok(before);
     }
     let at = match &mut position {
-        Position::Key => child_with_key(node, &entry.0),
+        Position::Key => node.child_with_key(key),
         Position::Rank(rank) => child_with_rank(node, rank),
     };
-    let child = node.children[at].load(pages, node.height, store)?;
-    let width = child.width();
-    let before = insert(child, position, entry, pages, store)?;
-    // An inner node grows only by a new child, and measuring it takes time.
-    let parts = if child.is_leaf() || child.width() > width { child.split() } else { Vec::new() };
-    node.children[at].mark_dirty();
-    let next = at + 1;
-    node.children.splice(next..next, parts);
+    let reference = node.child(at);
+    let mut child = pages.take(reference, store)?;
+    let before = insert(&mut child, position, entry, pages, store)?;
+    let parts = child.split();
+    node.set_child(at, pages.put(reference.page, child));
+    add_children(node, at + 1, parts, pages);
     Ok(before)
 }
 
+fn add_children(node: &mut Node, first: usize, parts: Vec<(Bytes, Node)>, pages: &mut Pages) {
+    for (at, (separator, part)) in (first..).zip(parts) {
+        node.insert_child(at, &separator, pages.add(part));
+    }
+}
+
 fn remove(node: &mut Node, ranks: Range<u64>, pages: &mut Pages, store: &mut dyn Store) -> Result<()> {
-    node.entries.drain(entries_with_ranks(node, &ranks));
+    charge_copy(node, store)?;
+    node.remove(entries_with_ranks(node, &ranks));
     // From the end, so that the indexes stay valid.
     for (at, ranks) in children_with_ranks(node, &ranks).into_iter().rev() {
-        if ranks == (0..node.children[at].len) {
-            pages.free(node.children.remove(at), node.height, store)?;
+        let reference = node.child(at);
+        if ranks == (0..reference.len) {
+            pages.free_subtree(reference, store)?;
+            node.remove(at..at + 1);
             continue;
         }
-        remove(node.children[at].load(pages, node.height, store)?, ranks, pages, store)?;
-        node.children[at].mark_dirty();
+        let mut child = pages.take(reference, store)?;
+        remove(&mut child, ranks, pages, store)?;
         // The first child is not merged: a queue is about to empty it.
         if at > 0 {
-            merge_with_next(node, at, pages, store)?;
+            merge_with_next(node, at, &mut child, pages, store)?;
         }
+        node.set_child(at, pages.put(reference.page, child));
     }
     Ok(())
 }
 
-/// Merges a loaded child with the next one, if it is small and both fit into a page.
-fn merge_with_next(node: &mut Node, at: usize, pages: &mut Pages, store: &mut dyn Store) -> Result<()> {
-    let Some([child, next]) = node.children.get_mut(at..at + 2) else { return Ok(()) };
-    let small = child.load(pages, node.height, store)?;
-    let bytes = small.bytes();
-    if bytes >= MIN_PAGE_BYTES || bytes + next.load(pages, node.height, store)?.bytes() > PAGE_BYTES {
+/// Merges a child with the next one, if it is small and both fit into a page.
+fn merge_with_next(
+    node: &mut Node,
+    at: usize,
+    child: &mut Node,
+    pages: &mut Pages,
+    store: &mut dyn Store,
+) -> Result<()> {
+    let bytes = child.page().len();
+    if bytes >= MIN_PAGE_BYTES || at + 1 == node.width() {
         return Ok(());
     }
-    small.merge(next.separator.clone(), std::mem::take(next.load(pages, node.height, store)?));
-    child.mark_dirty();
-    pages.free_page(&node.children.remove(at + 1));
+    let next = node.child(at + 1);
+    if bytes + pages.load(next, store)?.page().len() <= PAGE_BYTES {
+        child.merge(&node.key(at + 1), pages.take(next, store)?);
+        pages.free(next.page);
+        node.remove(at + 1..at + 2);
+    }
     Ok(())
+}
+
+/// A node with a large element or separator is copied for each change.
+fn charge_copy(node: &Node, store: &mut dyn Store) -> Result<()> {
+    let bytes = node.page().len();
+    if bytes > PAGE_BYTES { store.charge(bytes / COPIED_BYTES_PER_WORK) } else { Ok(()) }
 }

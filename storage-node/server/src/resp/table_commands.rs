@@ -8,14 +8,16 @@ use placement::{Bucket, Slot};
 use proto::failure;
 use proto::v1::{Failure, Item, ScanRequest};
 use state_machine::partition::execution::kind_of;
+use state_machine::partition::read::key_hash;
+use storage_node::router::AdmittedRead;
 use storage_node::router::key_scan::KeyScan;
 use storage_node::router::whole_table::FromKey;
-use storage_node::seams::runtime;
 
 use super::RespServer;
 use super::cluster;
-use super::cursors::at_bucket;
+use super::cursors::Cursor;
 use super::errors::CommandError;
+use super::random_keys::{SAMPLE_KEYS, random_index};
 use super::retry::{COMMAND_TIMEOUT, Retries, retry};
 use crate::connection_memory::ConnectionMemory;
 use commands::Error;
@@ -31,8 +33,6 @@ const MAX_SCAN_KEYS: u64 = 10_000;
 const MAX_SCAN_BUCKETS: u16 = 16;
 /// The most bytes in the reply to KEYS.
 const MAX_KEYS_REPLY_BYTES: usize = 64 << 20;
-/// The number of keys that RANDOMKEY chooses from.
-const RANDOM_KEY_SAMPLE: u64 = 64;
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
 pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
@@ -56,8 +56,8 @@ pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
     }
     let pattern = Pattern::parse(pattern.cloned().unwrap_or(Bytes::from_static(b"*")))?;
     let prefix = scanned_prefix(server, &pattern);
-    let (bucket, from) = server.shared.cursors.position(table, &prefix, cursor).ok_or_else(bad_cursor)?;
-    let (next, items) = scan_page(server, table, &prefix, bucket, from, count.min(MAX_SCAN_KEYS)).await?;
+    let cursor = Cursor::decode(cursor).ok_or_else(bad_cursor)?;
+    let (next, items) = scan_page(server, table, &prefix, cursor, count.min(MAX_SCAN_KEYS)).await?;
     let has_kind = |item: &Item| kind.is_none_or(|kind| is(kind, kind_of(item.content()).name()));
     let keys = items.into_iter().filter(has_kind).map(|item| item.key).collect();
     let keys = matching_keys(server, &pattern, keys).await.into_iter().map(Reply::Bulk).collect();
@@ -85,16 +85,19 @@ async fn scan_page(
     server: &RespServer,
     table: &str,
     prefix: &Bytes,
-    first: u16,
-    mut from: FromKey,
+    mut cursor: Cursor,
     count: u64,
 ) -> Result<(u64, Vec<Item>), CommandError> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let read = member.router.admit_read(&context, table, prefix).await?;
-    let buckets = read.table.buckets.get();
+    // Nodes learn of another order at different times. Until a split, all continue a scan of the whole table.
+    let continues_whole = cursor.bucket.is_none()
+        && cursor.after_hash > 0
+        && member.router.only_partition(&read.table).is_some();
+    let is_single = continues_whole || member.router.has_single_order(&read.table);
     // As in Redis, the first call returns all keys of a small table. Some applications rely on that.
-    if first == 0 && from == FromKey::First && !server.redirects() {
+    if cursor == Cursor::default() && !is_single && !server.redirects() {
         let request = ScanRequest {
             table: table.to_owned(),
             prefix: prefix.clone(),
@@ -109,26 +112,34 @@ async fn scan_page(
             return Ok((0, page.items));
         }
     }
+    // A scan begins again if the order of its table has changed.
+    if cursor.bucket.is_none() != is_single {
+        cursor = Cursor::default();
+    }
     let mut keys = Vec::new();
     let mut scanned = 0;
-    for bucket in first..buckets {
+    for bucket in buckets_of(&read, is_single).into_iter().filter(|bucket| *bucket >= cursor.bucket) {
         let missing = count.saturating_sub(keys.len() as u64);
         if missing == 0 || scanned == MAX_SCAN_BUCKETS {
-            return Ok((at_bucket(bucket), keys));
+            return Ok((Cursor { bucket, after_hash: 0 }.encode(), keys));
         }
-        let start = std::mem::replace(&mut from, FromKey::First);
-        if server.redirects() && !is_served_here(server, table, Bucket(bucket))? {
+        let from = FromKey::AfterHash(std::mem::take(&mut cursor.after_hash));
+        if server.redirects() && !is_served_here(server, table, bucket.unwrap_or(Bucket(0)))? {
             continue;
         }
         scanned += 1;
-        let page = member.router.keys_of_bucket(&context, &read, Bucket(bucket), start, missing).await?;
+        let page = member.router.keys_of_bucket(&context, &read, bucket, from, missing).await?;
         keys.extend(page.items);
         if let Some(last) = keys.last().filter(|_| page.more) {
-            let cursor = server.shared.cursors.after(table, Bucket(bucket), &last.key);
-            return Ok((cursor, keys));
+            return Ok((Cursor { bucket, after_hash: key_hash(&last.key) }.encode(), keys));
         }
     }
     Ok((0, keys))
+}
+
+/// The parts in which a table is read. None stands for the whole table.
+fn buckets_of(read: &AdmittedRead<'_>, has_single_order: bool) -> Vec<Option<Bucket>> {
+    if has_single_order { vec![None] } else { (0..read.table.buckets.get()).map(Bucket).map(Some).collect() }
 }
 
 fn is_served_here(server: &RespServer, table: &str, bucket: Bucket) -> Result<bool, Failure> {
@@ -195,7 +206,7 @@ fn retain_served_here(server: &RespServer, table: &str, keys: &mut Vec<Bytes>) -
     Ok(())
 }
 
-/// RANDOMKEY. The keys are not equally likely.
+/// RANDOMKEY. See [`super::random_keys`].
 pub async fn random_key(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
     choose_random_key(server, table).await.map_err(CommandError::from)
 }
@@ -204,26 +215,13 @@ async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Fa
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let read = member.router.admit_read(&context, table, &[]).await?;
-    let buckets = read.table.buckets.get();
-    let buckets = u64::from(buckets);
-    let first = runtime::random_between(0, buckets.saturating_sub(1));
-    for step in 0..buckets {
-        let bucket = Bucket(u16::try_from((first + step) % buckets).unwrap_or(0));
-        let read_keys = |from| member.router.keys_of_bucket(&context, &read, bucket, from, RANDOM_KEY_SAMPLE);
-        let mut keys = read_keys(FromKey::First).await?.items;
-        // If the bucket may have more keys, choose from the first ones or from those that follow
-        // them.
-        if let (Some(low), Some(high), true) =
-            (keys.first(), keys.last(), keys.len() as u64 == RANDOM_KEY_SAMPLE)
-        {
-            let start = if runtime::random_between(0, 1) == 0 { &low.key } else { &high.key };
-            let more = read_keys(FromKey::At(start.clone())).await?.items;
-            keys = if more.is_empty() { keys } else { more };
-        }
-        let last = (keys.len() as u64).saturating_sub(1);
-        let index = usize::try_from(runtime::random_between(0, last)).unwrap_or(0);
-        if let Some(item) = keys.into_iter().nth(index) {
-            return Ok(Reply::Bulk(item.key));
+    let mut buckets = buckets_of(&read, member.router.has_single_order(&read.table));
+    let first = random_index(buckets.len());
+    buckets.rotate_left(first);
+    for bucket in buckets {
+        let read_sample = |from| member.router.keys_of_bucket(&context, &read, bucket, from, SAMPLE_KEYS);
+        if let Some(key) = server.shared.random_keys.choose(read.table.id, read_sample).await? {
+            return Ok(Reply::Bulk(key));
         }
     }
     Ok(Reply::Null)
@@ -256,8 +254,9 @@ pub async fn count_of_slot(server: &RespServer, table: &str, slot: Slot) -> Resu
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let read = member.router.admit_read(&context, table, &[]).await?;
-    let bucket = read.table.buckets.bucket_of(slot);
-    let (mut count, mut from) = (0, FromKey::First);
+    let bucket = (!member.router.has_single_order(&read.table)).then(|| read.table.buckets.bucket_of(slot));
+    let mut count = 0;
+    let mut from = FromKey::FIRST;
     loop {
         let page = member.router.keys_of_bucket(&context, &read, bucket, from, MAX_SCAN_KEYS).await?;
         count += page.items.iter().filter(|item| Slot::of_key(&item.key) == slot).count() as u64;

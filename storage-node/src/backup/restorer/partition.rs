@@ -10,6 +10,7 @@ use state_machine::engine::{Changes, StateEngine, StateResult, StateView};
 use state_machine::incremental::{ITEM_OVERHEAD_BYTES, RestoredChanges};
 use state_machine::item::StoredItem;
 use state_machine::keys::{self, GroupRecord};
+use state_machine::partition::Descriptor;
 use state_machine::partition::restore::{RestoreMarker, restored_group, restored_item};
 
 use super::changes::ChangeReader;
@@ -146,7 +147,8 @@ impl PartitionRestore {
     /// it is complete. A restore test fails if a bucket differs from the backup.
     pub async fn write(&mut self, step: Step) -> Result<bool, RestoreError> {
         let (mut records, restored) = (step.records, step.changes);
-        let (table, complete) = (self.target.owned.table, step.complete);
+        let owned = self.target.owned;
+        let complete = step.complete;
         let marker = keys::group_record(self.target.group, GroupRecord::Restore);
         let is_complete = self.position.is_complete() && self.changes.is_none();
         let position = self.position.encode();
@@ -160,11 +162,11 @@ impl PartitionRestore {
             // step is repeated with the same result.
             engine.import(&records, folder.path())?;
             for (bucket, saved) in complete {
-                if let Some(difference) = difference(&*engine, table, bucket, &saved)? {
+                if let Some(difference) = difference(&*engine, owned, bucket, &saved)? {
                     return Err(RestoreError::Different { bucket, difference });
                 }
             }
-            let mut written = restored.into_changes(&*engine, table)?;
+            let mut written = restored.into_changes(&*engine, owned.table)?;
             written.put(marker.clone(), position);
             engine.write(written)?;
             if let Some((Target { group, owned, replicas, restore }, revision)) = completed {
@@ -277,12 +279,12 @@ pub(super) fn count_items(
 /// Compares a restored bucket with its entry in the backup. None: it has the same items and pages.
 fn difference(
     view: &dyn StateView,
-    table: TableId,
+    owned: Descriptor,
     bucket: Bucket,
     saved: &BackupBucket,
 ) -> StateResult<Option<String>> {
     let (mut digest, mut bytes_left) = (BucketDigest::default(), usize::MAX);
-    BucketScan::new(table, bucket).read(view, &mut bytes_left, |item| digest.add(item))?;
+    BucketScan::of_bucket(owned, bucket).read(view, &mut bytes_left, |_, item| digest.add(item))?;
     Ok(digest.difference(saved))
 }
 

@@ -31,8 +31,9 @@ impl ItemReader {
     fn encode_next(&mut self) -> StateResult<bool> {
         let mut bytes_left = STEP_BYTES;
         while let Some(scan) = self.rest.front_mut() {
-            let bucket = scan.bucket.0;
-            if scan.read(&*self.partition.state, &mut bytes_left, |item| self.encoder.add(bucket, item))? {
+            if scan.read(&*self.partition.state, &mut bytes_left, |bucket, item| {
+                self.encoder.add(bucket.0, item);
+            })? {
                 return Ok(true);
             }
             self.rest.pop_front();
@@ -66,7 +67,7 @@ impl NodeBackup {
         };
         let mut reader = ItemReader {
             partition: partition.clone(),
-            rest: buckets.iter().map(|bucket| BucketScan::new(table, bucket)).collect(),
+            rest: BucketScan::all_of(partition.part()).into(),
             encoder: DataFileEncoder::new(catalog.store(), entry),
         };
         let mut upload = catalog.store().upload(&path);

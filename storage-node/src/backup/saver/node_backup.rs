@@ -10,6 +10,7 @@ use placement::{BucketRange, ClusterId};
 use proto::failure;
 use proto::v1::{BackupFile, BackupSource, BucketRun, Failure, SaveBucketsResponse};
 use state_machine::engine::StateError;
+use state_machine::partition::ItemOrder;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -164,7 +165,8 @@ impl NodeBackup {
         let runs: Vec<BucketRange> = of_table.iter().map(|(run, _)| *run).collect();
         let pinned = partition.clone();
         let planned = threads::blocking(move || {
-            plan::plan(pinned.buckets, |bucket| pinned.approximate_bytes(bucket), &runs)
+            let is_by_bucket = pinned.owned.layout.is(ItemOrder::ByBucket);
+            plan::plan(pinned.buckets, is_by_bucket, |bucket| pinned.approximate_bytes(bucket), &runs)
         });
         let planned = planned.await;
         let mut progress = self.progress.lock();

@@ -7,7 +7,8 @@ use placement::{Bucket, BucketRange, PartitionId, TableId};
 use proto::v1::BucketRun;
 use state_machine::engine::{PinnedState, StateResult};
 use state_machine::keys;
-use state_machine::partition::{Descriptor, Progress};
+use state_machine::partition::layout::SHARED_BUCKET;
+use state_machine::partition::{Descriptor, ItemOrder, Progress};
 
 use crate::raft::Group;
 use crate::raft::groups::descriptor_in;
@@ -18,6 +19,8 @@ pub(super) struct PinnedPartition {
     pub group: PartitionId,
     pub table: TableId,
     pub buckets: BucketRange,
+    /// The whole partition.
+    pub owned: Descriptor,
     pub revision: u64,
     /// The clock of the last entry. It also shows changes without a new revision: reads can renew
     /// deadlines, and after a recovery, revisions are used again.
@@ -48,6 +51,7 @@ impl PinnedPartition {
             group: group.group,
             table: owned.table,
             buckets: owned.buckets,
+            owned,
             revision: progress.counter,
             changed_ms: progress.clock_ms,
             clock_ms: group.leader_clock_ms(),
@@ -62,10 +66,21 @@ impl PinnedPartition {
         bucket_run(self.table, self.buckets)
     }
 
+    /// The buckets and their layout.
+    pub fn part(&self) -> Descriptor {
+        Descriptor { buckets: self.buckets, ..self.owned }
+    }
+
     /// The approximate size of the items and pages of a bucket.
     pub fn approximate_bytes(&self, bucket: Bucket) -> u64 {
-        self.state
-            .approximate_bytes(&[keys::items_of(self.table, bucket), keys::pages_of(self.table, bucket)])
+        let item_bytes = |bucket| self.state.approximate_bytes(&[keys::items_of(self.table, bucket)]);
+        let share = || item_bytes(SHARED_BUCKET) / u64::from(self.owned.bucket_count.get());
+        let items = match (self.owned.layout.is(ItemOrder::ByBucket), bucket) {
+            (true, _) => item_bytes(bucket),
+            (false, SHARED_BUCKET) => share(),
+            (false, _) => share() + item_bytes(bucket),
+        };
+        items + self.state.approximate_bytes(&[keys::pages_of(self.table, bucket)])
     }
 }
 

@@ -4,18 +4,24 @@ use placement::{Bucket, BucketRange};
 
 /// The usual size of a file. A single bucket is never divided.
 const FILE_BYTES: u64 = 1 << 30;
+/// In a single order, each file reads all items of the table. So there are fewer of them.
+const SINGLE_ORDER_FILE_BYTES: u64 = 4 << 30;
+/// Its buckets share a buffer. With more of them, their blocks would be too small.
+const MAX_SINGLE_ORDER_BUCKETS: u16 = 64;
 
 /// Plans files for some buckets. Returns their buckets and sizes, in order. Runs of the previous
 /// backup stay as they are unless they have become too large, because unchanged files are not saved
 /// again.
 pub(super) fn plan(
     buckets: BucketRange,
+    is_by_bucket: bool,
     bytes_of: impl Fn(Bucket) -> u64,
     previous: &[BucketRange],
 ) -> Vec<(BucketRange, u64)> {
+    let file_bytes = if is_by_bucket { FILE_BYTES } else { SINGLE_ORDER_FILE_BYTES };
     let is_kept = |run: &&BucketRange| {
         let is_inside = buckets.contains(run.first) && buckets.contains(run.last);
-        is_inside && run.iter().map(&bytes_of).sum::<u64>() <= 2 * FILE_BYTES
+        is_inside && run.iter().map(&bytes_of).sum::<u64>() <= 2 * file_bytes
     };
     let kept: Vec<BucketRange> = previous.iter().filter(is_kept).copied().collect();
     let kept_run = |bucket: Bucket| kept.iter().find(|run| run.contains(bucket));
@@ -24,7 +30,9 @@ pub(super) fn plan(
         let (run, bytes) = (kept_run(bucket), bytes_of(bucket));
         match files.last_mut() {
             Some((file, size))
-                if run == kept_run(file.first) && (run.is_some() || *size + bytes <= FILE_BYTES) =>
+                if run == kept_run(file.first)
+                    && (run.is_some() || *size + bytes <= file_bytes)
+                    && (is_by_bucket || file.count() < MAX_SINGLE_ORDER_BUCKETS) =>
             {
                 file.last = bucket;
                 *size += bytes;
@@ -59,7 +67,7 @@ mod tests {
             (400, vec![run(8, 12), run(13, 15)], vec![run(8, 12), run(13, 15)]),
             (500, vec![run(8, 12), run(13, 15)], vec![run(8, 9), run(10, 11), run(12, 12), run(13, 15)]),
         ] {
-            let files = plan(run(8, 15), |_| mib_per_bucket * MIB, &previous);
+            let files = plan(run(8, 15), true, |_| mib_per_bucket * MIB, &previous);
             let runs: Vec<_> = files.iter().map(|(run, _)| *run).collect();
             assert_eq!(runs, planned, "{mib_per_bucket} MiB per bucket, previously {previous:?}");
             assert_eq!(files.iter().map(|(_, bytes)| bytes).sum::<u64>(), 8 * mib_per_bucket * MIB);

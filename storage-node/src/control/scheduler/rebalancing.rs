@@ -60,7 +60,11 @@ impl Scheduler {
             state.ended_moves().find(|record| record.stage != MoveStage::Done).map(|record| record.id);
         let may_move = self.rebalancing.may_move(&plan, failure, clock::now());
         let mut commands = rebalancing::reshapes(state, &plan);
-        commands.retain(|command| !matches!(command, Command::StartMerge(_)) || !self.merges.is_paused());
+        commands.retain(|command| match command {
+            Command::StartMerge(_) => !self.merges.is_paused(),
+            Command::StartSplit(split) => super::splitting::may_start(split, &self.meta.view()),
+            _ => true,
+        });
         if self.planner.mode() == RebalanceMode::Auto && may_move {
             let moves = rebalancing::next_moves(state, &self.meta.view().observed(), &plan);
             commands.extend(moves.map(Command::StartMoves));

@@ -8,9 +8,10 @@ use futures::stream::{self, StreamExt};
 use placement::{BucketRange, NodeId, Partition, PartitionId};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
-use proto::v1::{ChangeReplicasRequest, GroupReport, RecordSplit, Split};
+use proto::v1::{ChangeReplicasRequest, GroupReport, RecordSplit, Split, StartSplit};
 use state_machine::meta::splits::next_splits;
 use state_machine::meta::{MetaState, PendingSplit};
+use state_machine::partition::{ItemLayout, ItemOrder};
 
 use super::{MAX_CONCURRENT_STEPS, Scheduler};
 use crate::control::meta_leader::ClusterView;
@@ -32,7 +33,7 @@ impl Scheduler {
         let _: Vec<()> = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
         let orders = next_splits(state);
         let any_new = !orders.is_empty();
-        for order in orders {
+        for order in orders.into_iter().filter(|order| may_start(order, view)) {
             self.propose(Command::StartSplit(order)).await;
         }
         any_active || any_new
@@ -56,6 +57,10 @@ impl Scheduler {
             Some(owned.reshaped_at)
         };
         let Some(mut report) = self.meta_client.observe(leader, partition.id).await else { return };
+        // The last report may have been from before a move began.
+        if !is_stored_by_bucket(&report) {
+            return;
+        }
         if split_at(&report).is_none() {
             self.flush_replicas(partition, alive).await;
             let BucketRange { last, .. } = partition.buckets;
@@ -99,4 +104,14 @@ impl Scheduler {
         let flushed: Vec<bool> = stream::iter(flushes).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
         flushed.len() == partition.replicas.len() && flushed.into_iter().all(|is_flushed| is_flushed)
     }
+}
+
+/// Whether the items of a partition have moved to their buckets. A split cannot be aborted, and blocks the moves of
+/// replicas. So it must not wait for that, which can take long and needs disk space.
+pub(super) fn may_start(split: &StartSplit, view: &ClusterView) -> bool {
+    view.reports().groups(&view.alive()).group(PartitionId(split.partition)).is_none_or(is_stored_by_bucket)
+}
+
+fn is_stored_by_bucket(report: &GroupReport) -> bool {
+    report.descriptor.is_none_or(|owned| ItemLayout(owned.layout).is(ItemOrder::ByBucket))
 }

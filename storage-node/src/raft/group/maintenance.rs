@@ -1,16 +1,21 @@
 //! Background work of a leader for its group: it expires items, proposes the table's settings,
-//! builds indexes, and trims history and client sessions.
+//! builds indexes, moves items, and trims history and client sessions.
 
 use std::sync::atomic::Ordering;
 
-use proto::v1::{BuildIndex, Configure, EnableHistory, TableSettings, TrimHistory, TrimSessions, command};
+use proto::v1::{
+    BuildIndex, Configure, EnableHistory, Reorder, TableSettings, TrimHistory, TrimSessions, command,
+};
 use state_machine::engine::StateResult;
-use state_machine::partition::CommandResult;
+use state_machine::keys;
 use state_machine::partition::execution::WriteRequest;
 use state_machine::partition::expiry::{count_due, due_keys, earliest_deadline};
 use state_machine::partition::history::{
     effective_retention, has_continuous_backup, trim_revision, trim_saved,
 };
+use state_machine::partition::indexes::read_record;
+use state_machine::partition::layout::SHARED_BUCKET;
+use state_machine::partition::{CommandResult, ItemOrder};
 
 use super::{Group, GroupError};
 
@@ -20,9 +25,9 @@ const MAX_EXPIRED_ITEMS: usize = 1000;
 const EXPIRY_HORIZON_MS: u64 = 30_000;
 /// Each entry drops expired sessions. Smaller ones are not worth an entry of their own.
 const MAX_IDLE_SESSION_BYTES: usize = 64 << 10;
-/// The maximum number and the approximate maximum size of the items that one entry indexes.
-const MAX_INDEXED_ITEMS: u32 = 1000;
-const MAX_INDEXED_BYTES: u32 = 1 << 20;
+/// The maximum number and the approximate maximum size of the items that one entry indexes or moves.
+const MAX_STEP_ITEMS: u32 = 1000;
+const MAX_STEP_BYTES: u32 = 1 << 20;
 
 impl Group {
     /// Whether the partition may have items with a TTL.
@@ -126,8 +131,41 @@ impl Group {
     /// Indexes the next items for an index that is being built.
     pub async fn build_index(&self) -> Result<(), GroupError> {
         let Some(index) = self.applied.building() else { return Ok(()) };
-        let build = BuildIndex { index, items: MAX_INDEXED_ITEMS, bytes: MAX_INDEXED_BYTES };
+        let estimated_percent = self.estimate_build_percent(index)?;
+        let build = BuildIndex { index, items: MAX_STEP_ITEMS, bytes: MAX_STEP_BYTES, estimated_percent };
         self.propose(command::Command::BuildIndex(build), None).await.map(|_| ())
+    }
+
+    /// The progress of a build in a single order. Otherwise the buckets tell it.
+    fn estimate_build_percent(&self, index: u32) -> StateResult<u32> {
+        let Some(owned) = self.applied.descriptor().filter(|owned| owned.layout.is(ItemOrder::Single)) else {
+            return Ok(0);
+        };
+        let last_key = read_record(self.group, index, &*self.engine)?.unwrap_or_default().after;
+        let all = keys::items_of(owned.table, SHARED_BUCKET);
+        let done = all.after(&keys::item(owned.table, SHARED_BUCKET, &last_key), true);
+        Ok((100 * self.engine.approximate_bytes(&[done]) / self.engine.approximate_bytes(&[all]).max(1))
+            as u32)
+    }
+
+    /// Takes the next step towards an order of the items.
+    pub async fn reorder(&self, order: ItemOrder) -> Result<(), GroupError> {
+        let layout = || self.applied.descriptor().map(|owned| owned.layout);
+        let before = layout();
+        let step = Reorder {
+            single_order: order == ItemOrder::Single,
+            items: MAX_STEP_ITEMS,
+            bytes: MAX_STEP_BYTES,
+        };
+        self.propose(command::Command::Reorder(step), None).await?;
+        match layout().filter(|after| Some(*after) != before) {
+            Some(after) if after.is_moving() => {
+                tracing::info!(partition = %self.group, ?order, "the items move to another order");
+            }
+            Some(_) => tracing::info!(partition = %self.group, ?order, "all items have moved"),
+            None => {}
+        }
+        Ok(())
     }
 
     /// Applies a table's settings as the leader of a group: proposes new settings and trims old

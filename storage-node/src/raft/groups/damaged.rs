@@ -18,7 +18,7 @@ use state_machine::engine::{Changes, StateResult};
 use state_machine::group_state::{Bootstrap, ranges_of};
 use state_machine::keys::{self, KeyRange};
 use state_machine::meta::MapCache;
-use state_machine::partition::Descriptor;
+use state_machine::partition::{Descriptor, ItemLayout};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
@@ -120,7 +120,9 @@ impl Groups {
                 None => changes.delete_range(keys::meta_records()),
             }
             changes.delete_range(keys::records_of(stopped.record.group));
-            let bootstrap = owned.map_or(Bootstrap::Meta, Bootstrap::Partition);
+            // A state with another layout has its own descriptor. The log begins without one.
+            let first = owned.map(|owned| Descriptor { layout: ItemLayout::default(), ..owned });
+            let bootstrap = first.map_or(Bootstrap::Meta, Bootstrap::Partition);
             let bootstrap = ReplicaOrigin { bootstrap, ..ReplicaOrigin::of(&stopped.record)? }.encode();
             marked.push(ReplicaRecord { bootstrap, state: ReplicaState::Damaged, ..stopped.record });
         }

@@ -91,6 +91,13 @@ impl AppliedState {
         self.descriptor.write().take()
     }
 
+    /// Lets reads look for an item in both places, while a snapshot replaces the state.
+    pub(super) fn expect_any_layout(&self) {
+        if let Some(owned) = &mut *self.descriptor.write() {
+            owned.layout = owned.layout.reversed();
+        }
+    }
+
     /// The applied position of the group. The written state is never behind it.
     pub fn progress(&self) -> Progress {
         *self.progress.read()

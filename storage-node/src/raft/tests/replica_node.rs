@@ -13,6 +13,7 @@ use proto::v1::effects::Base;
 use proto::v1::{Effects, ItemWrite, PutRequest, command};
 use state_machine::engine::StateEngine;
 use state_machine::group_state::Bootstrap;
+use state_machine::partition::ItemLayout;
 use state_machine::partition::execution::Proposal;
 use state_machine::partition::read::{ReadResult, read_key};
 use state_machine::partition::{CommandResult, Descriptor};
@@ -57,6 +58,7 @@ pub fn descriptor() -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 

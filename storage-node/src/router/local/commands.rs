@@ -16,9 +16,9 @@ use prost::Message;
 use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason};
 use proto::{OperationKind, ResultKind};
 use state_machine::engine::{PinnedState, StateEngine, StateResult, StateView};
-use state_machine::keys;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution::{self, Host, Interruption, ReadView, Tier, WriteRequest};
+use state_machine::partition::overlay::read_item;
 use state_machine::partition::read::Clocks;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -129,7 +129,7 @@ pub(super) fn begin(
             }
             (Some(waiter), _) => {
                 drop(waiter);
-                wake_next(&group, &owned, &awaited_keys);
+                wake_next(&group, &awaited_keys);
             }
             (None, _) => {}
         }
@@ -157,11 +157,11 @@ fn awaited_keys(request: &ExecuteRequest) -> Vec<Bytes> {
 }
 
 /// A command that is served may have been woken for an element that it did not take.
-fn wake_next(group: &Group, owned: &Descriptor, keys: &[Bytes]) {
+fn wake_next(group: &Group, keys: &[Bytes]) {
+    let Some(owned) = group.applied().descriptor() else { return };
     let waiters = group.applied().waiters();
     let exists = |key: &Bytes| {
-        let item =
-            owned.bucket_of(key).map(|bucket| group.engine().get(&keys::item(owned.table, bucket, key)));
+        let item = owned.bucket_of(key).map(|bucket| read_item(group.engine(), &owned, bucket, key));
         matches!(item, Some(Ok(Some(_))))
     };
     let left = keys.iter().filter(|key| waiters.is_awaited(key) && exists(key));

@@ -10,7 +10,6 @@ use proto::v1::{BatchRequest, BatchResponse, ExistsResponse, Failure, GetRespons
 use proto::{OperationKind, ResultKind};
 use state_machine::engine::{StateEngine, StateError, StateResult};
 use state_machine::item::StoredItem;
-use state_machine::keys;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution::{MAX_WORK_BYTES, Tier};
 use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
@@ -149,7 +148,7 @@ fn cost_of(group: &Group, kind: &OperationKind) -> Cost {
         return Cost::Small;
     }
     let Some(owned) = group.applied().descriptor() else { return Cost::Small };
-    let item_key = |key: &Bytes| Some(keys::item(owned.table, owned.bucket_of(key)?, key));
+    let item_key = |key: &Bytes| Some(owned.item_record(owned.bucket_of(key)?, key));
     let mut items: Vec<Bytes> = kind.keys().into_iter().filter_map(item_key).collect();
     if let Some(bytes) = items.iter().find_map(|item| engine.large_value_bytes(item)) {
         return Cost::Large(bytes);
@@ -218,7 +217,8 @@ fn read(
 /// Reads keys that the partition owns from before the read until after it. Returns none otherwise.
 ///
 /// Ownership is checked for each read, because the group may wait until it has caught up. Meanwhile
-/// the partition may have been split, and another partition may have acknowledged newer values.
+/// the partition may have been split, and another partition may have acknowledged newer values. Or the items may
+/// have moved to another layout.
 pub(crate) fn while_owned<T>(
     group: &Group,
     owns: impl Fn(&Descriptor) -> bool,
@@ -228,7 +228,8 @@ pub(crate) fn while_owned<T>(
     Ok(match read(&owned)? {
         ReadOutcome::Read(found) => {
             let after = group.applied().descriptor();
-            let still = after.is_some_and(|after| after == owned || owns(&after));
+            let still =
+                after.is_some_and(|after| after == owned || after.layout == owned.layout && owns(&after));
             ReadOutcome::Read(still.then_some(found))
         }
         ReadOutcome::Due => ReadOutcome::Due,

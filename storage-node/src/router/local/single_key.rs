@@ -12,8 +12,8 @@ use state_machine::keys::{self, KeyRange};
 /// unchanged afterwards.
 pub struct SingleKey<'a> {
     engine: &'a dyn StateEngine,
-    /// The result of the first read.
-    item: OnceLock<Option<Bytes>>,
+    /// The key and the result of the first read.
+    item: OnceLock<(Vec<u8>, Option<Bytes>)>,
     large_value_bytes: OnceLock<usize>,
 }
 
@@ -41,13 +41,15 @@ impl<'a> SingleKey<'a> {
 
 impl StateView for SingleKey<'_> {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        let Some(item) = self.item.get() else {
+        let Some((item_key, item)) = self.item.get() else {
             let found = self.read(key)?;
-            return Ok(self.item.get_or_init(|| found).clone());
+            return Ok(self.item.get_or_init(|| (key.to_vec(), found)).1.clone());
         };
-        let item_key = keys::item_of_page(key).ok_or(StateError::WouldBlock)?;
+        keys::parse_page(key)
+            .filter(|(owner, _)| *owner == keys::user_key(item_key))
+            .ok_or(StateError::WouldBlock)?;
         let page = self.read(key)?;
-        if self.read(&item_key)? == *item { Ok(page) } else { Err(StateError::WouldBlock) }
+        if self.read(item_key)? == *item { Ok(page) } else { Err(StateError::WouldBlock) }
     }
 
     fn iterate<'a>(&'a self, _range: &KeyRange, _reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {

@@ -218,6 +218,7 @@ impl State {
     fn apply(&mut self, change: &Change) {
         let key = match change {
             Change::Put(key, _) | Change::Delete(key) => key,
+            Change::Delta(..) => return,
             Change::DeleteRange(range) => return self.delete_range(range),
         };
         let Some((table, bucket, key)) = keys::split(key) else { return };

@@ -11,6 +11,7 @@ use crate::change::StoredChange;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::pages::PageChange;
+use crate::partition::ItemLayout;
 
 const TABLE: TableId = TableId(2);
 const BUCKET: Bucket = Bucket(0);
@@ -40,6 +41,7 @@ fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     };
     let restore = TableRestore {
         start: start.into(),

@@ -13,6 +13,7 @@ use proto::v1::{
 use super::*;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
+use crate::partition::ItemLayout;
 use crate::partition::PartitionState;
 use crate::partition::execution::Proposal;
 use crate::partition::read::{ReadResult, read_key};
@@ -78,6 +79,7 @@ fn descriptor(table: TableId, first: u16, last: u16) -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 

@@ -17,6 +17,7 @@ use proto::v1::{
 use super::records::RecordKey;
 use super::state::{BootstrapData, MetaState, NodeDetails, TableDetails};
 use super::users;
+use crate::partition::ItemOrder;
 
 impl MetaState {
     /// Everything that changed after a revision. If the revision is from another cluster, or older
@@ -190,6 +191,22 @@ impl MapCache {
     /// The settings that partitions of a table get while nothing watches them.
     pub fn unwatched_settings(&self, table: TableId) -> TableSettings {
         TableSettings { unwatched: true, ..self.settings(table) }
+    }
+
+    /// The order in which the items of a table should be stored. It is single if the table stays in one partition.
+    /// None: the table is unknown, or exists only for a restore test.
+    pub fn item_order(&self, table: TableId) -> Option<ItemOrder> {
+        let is_test = self.restore(table).is_some_and(|restore| !restore.test.is_empty());
+        let known = self.map.tables.get(&table).filter(|_| !is_test)?;
+        if !known.allows_any_keys() && self.tables.get(&table)?.max_partitions != 1
+            || known.buckets.get() == 1
+        {
+            return Some(ItemOrder::ByBucket);
+        }
+        let first = self.owner_of(table, Bucket(0))?;
+        let is_split =
+            first.buckets.count() < known.buckets.get() || self.bootstrap(first.id)?.split.is_some();
+        Some(if is_split { ItemOrder::ByBucket } else { ItemOrder::Single })
     }
 
     /// The version of the table settings; 0: they were never changed.

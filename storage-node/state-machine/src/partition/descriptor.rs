@@ -5,6 +5,9 @@ use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, TableId};
 use prost::Message;
 use proto::v1;
 
+use super::layout::{ItemLayout, ItemOrder, SHARED_BUCKET};
+use crate::keys;
+
 /// The table, the buckets and the epoch of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Descriptor {
@@ -24,6 +27,7 @@ pub struct Descriptor {
     pub frozen_for: Option<PartitionId>,
     /// New versions are greater than this one. A recovery raises it.
     pub version_floor: u64,
+    pub layout: ItemLayout,
 }
 
 impl Descriptor {
@@ -43,6 +47,7 @@ impl Descriptor {
             reshaped_at: self.reshaped_at,
             frozen_for: self.frozen_for.map_or(0, |into| into.0),
             version_floor: self.version_floor,
+            layout: self.layout.0,
         }
     }
 
@@ -65,6 +70,7 @@ impl Descriptor {
             reshaped_at: wire.reshaped_at,
             frozen_for: Some(PartitionId(wire.frozen_for)).filter(|into| into.0 != 0),
             version_floor: wire.version_floor,
+            layout: ItemLayout(wire.layout),
         })
     }
 
@@ -78,6 +84,32 @@ impl Descriptor {
         self.table == other.table
             && self.buckets.first <= other.buckets.last
             && other.buckets.first <= self.buckets.last
+    }
+
+    /// Whether it is the only partition of its table.
+    pub fn has_all_buckets(&self) -> bool {
+        self.buckets.count() == self.bucket_count.get()
+    }
+
+    /// The database key under which an item of this bucket is written.
+    pub fn item_record(&self, bucket: Bucket, key: &[u8]) -> Bytes {
+        keys::item(self.table, self.layout.place_of(bucket), key)
+    }
+
+    /// The buckets in which the items are stored. For a part of a partition, see [`Self::includes`].
+    pub fn item_places(&self) -> BucketRange {
+        if self.layout.is(ItemOrder::ByBucket) {
+            return self.buckets;
+        }
+        let last = if self.layout.is_moving() { self.buckets.last } else { SHARED_BUCKET };
+        BucketRange { first: SHARED_BUCKET, last }
+    }
+
+    /// Whether a key that is stored in [`Self::item_places`] belongs to these buckets.
+    pub fn includes(&self, key: &[u8]) -> bool {
+        self.layout.is(ItemOrder::ByBucket)
+            || self.has_all_buckets()
+            || self.buckets.contains(self.bucket_count.bucket_of_key(key))
     }
 
     /// The bucket of a key, if the partition owns it and is not frozen.

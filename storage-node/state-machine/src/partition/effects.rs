@@ -12,10 +12,12 @@ use proto::v1::{ClearBuckets, ContentKind, Effects, ItemWrite};
 use super::command_result::CommandResult;
 use super::indexes::{PartitionView, Replacement};
 use super::overlay::PendingItems;
+use super::overlay::damaged;
 use super::state::PartitionState;
 use crate::change::{ChangeKind, StoredChange};
+use crate::delta;
 use crate::engine::{StateResult, StateView};
-use crate::item::StoredItem;
+use crate::item::{BadItem, StoredItem};
 use crate::keys;
 use crate::pages::PagesOf;
 
@@ -42,9 +44,12 @@ impl PartitionState {
             return Ok(Some(CommandResult::EffectsRejected));
         };
         let mut collections = Vec::new();
-        for (write, bucket) in effects.writes.into_iter().zip(buckets) {
+        for (mut write, bucket) in effects.writes.into_iter().zip(buckets) {
             if Kind::try_from(write.kind).is_err() || ContentKind::try_from(write.content).is_err() {
                 return Ok(None);
+            }
+            if write.is_delta {
+                write.value = self.value_after_delta(&write, bucket, state)?;
             }
             collections.extend(wake_count(&write).map(|count| (write.key.clone(), count)));
             self.apply_write(write, bucket, state)?;
@@ -63,6 +68,17 @@ impl PartitionState {
         Ok(Some(CommandResult::EffectsApplied(collections)))
     }
 
+    fn value_after_delta(
+        &self,
+        write: &ItemWrite,
+        bucket: Bucket,
+        state: &dyn StateView,
+    ) -> StateResult<Bytes> {
+        let before = self.overlay.get(&write.key, bucket, &self.descriptor, state)?;
+        let value = before.and_then(|item| delta::apply(&item.value, &[&write.value]));
+        value.map(Bytes::from).ok_or_else(|| damaged(self.descriptor.table, &write.key, &BadItem::Damaged))
+    }
+
     fn apply_write(
         &mut self,
         mut write: ItemWrite,
@@ -73,7 +89,7 @@ impl PartitionState {
         let has_indexes = self.indexes.has_active();
         let before =
             match has_indexes || self.history.keeps_before() || matches!(kind, Kind::Renew | Kind::Touch) {
-                true => self.overlay.get(&write.key, bucket, self.descriptor.table, state)?,
+                true => self.overlay.get(&write.key, bucket, &self.descriptor, state)?,
                 false => None,
             };
         let ItemWrite { revision: version, expires_at_ms, .. } = write;
@@ -112,7 +128,12 @@ impl PartitionState {
         let pages = PagesOf { table, bucket, key: &write.key };
         pages.truncate(write.replaced_page_count, item.map_or(0, StoredItem::page_count), changes);
         for page in &write.pages {
-            pages.change((page.number, page.content.clone()), changes);
+            match page.content.clone() {
+                Some(delta) if page.is_delta => {
+                    changes.delta(keys::page(table, bucket, &write.key, page.number), delta);
+                }
+                content => pages.change((page.number, content), changes),
+            }
         }
         if write.expires_at_ms == write.replaced_expires_at_ms {
             return;
@@ -165,7 +186,7 @@ impl PartitionState {
                 self.overlay.records().delete_range(keys::due_by(table, bucket, u64::MAX));
             }
         }
-        self.overlay.clear(&occupied);
+        self.overlay.clear(&occupied, &self.descriptor);
     }
 }
 

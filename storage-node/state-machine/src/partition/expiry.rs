@@ -58,6 +58,7 @@ pub fn is_exact(state: &dyn StateView, descriptor: &Descriptor) -> StateResult<b
         while let Some((key, value)) = items.current() {
             if let Ok((_, deadline @ 1..)) = StoredItem::decode_head(value) {
                 expected += 1;
+                let bucket = descriptor.bucket_count.bucket_of_key(keys::user_key(key));
                 if state
                     .get(&keys::expiry(descriptor.table, bucket, deadline, keys::user_key(key)))?
                     .is_none()

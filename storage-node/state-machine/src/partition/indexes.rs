@@ -307,6 +307,10 @@ impl Indexes {
         let building =
             |kept: &&mut Index| kept.definition.id == build.index && kept.record.state() == State::Building;
         let Some(kept) = self.list.iter_mut().find(building) else { return Ok(()) };
+        if view.descriptor.layout.is_moving() {
+            return Ok(());
+        }
+        kept.record.estimated_percent = kept.record.estimated_percent.max(build.estimated_percent);
         match kept.walk(build, &mut self.pending, view)? {
             Ok(true) => kept.record.set_state(State::Ready),
             Ok(false) => {}
@@ -319,6 +323,15 @@ impl Indexes {
         self.pending.put_record(group, build.index, &kept.record);
         self.changed = true;
         Ok(())
+    }
+
+    /// Lets all builds begin again once the items have another layout. Their positions mean nothing there.
+    pub fn restart_builds(&mut self) {
+        for index in self.list.iter_mut().filter(|index| index.record.state() == State::Building) {
+            index.record = IndexRecord::default();
+            self.pending.put_record(self.group, index.definition.id, &index.record);
+            self.changed = true;
+        }
     }
 
     /// The progress of each index, or `None` if nothing has changed since the last call.
@@ -399,9 +412,9 @@ impl Index {
         view: &PartitionView<'_>,
     ) -> StateResult<Result<bool, String>> {
         let (definition, record) = (&self.definition, &mut self.record);
-        let (table, buckets) = (view.descriptor.table, view.descriptor.buckets);
+        let table = view.descriptor.table;
         let (mut items, mut bytes, before) = (0, 0, pending.bytes());
-        for bucket in buckets.iter() {
+        for bucket in view.descriptor.item_places().iter() {
             // After a split, the stored position may be before or after this partition's buckets.
             let number = u32::from(bucket.0);
             if record.begun && number < record.bucket {
@@ -425,7 +438,7 @@ impl Index {
                 let item = StoredItem::decode(Bytes::copy_from_slice(value))
                     .map_err(|why| damaged(table, &key, &why))?;
                 if !item.is_due(view.clock_ms)
-                    && let Err(unfit) = index_existing_item(definition, pending, bucket, &key, &item, view)?
+                    && let Err(unfit) = index_existing_item(definition, pending, &key, &item, view)?
                 {
                     return Ok(Err(unfit.build_failure(&key)));
                 }
@@ -441,11 +454,11 @@ impl Index {
 fn index_existing_item(
     definition: &Definition,
     pending: &mut Pending,
-    bucket: Bucket,
     key: &Bytes,
     item: &StoredItem,
     view: &PartitionView<'_>,
 ) -> StateResult<Result<(), IndexViolation>> {
+    let bucket = view.descriptor.bucket_count.bucket_of_key(key);
     let values = extract(&[definition], item.visible_value()).pop().unwrap_or_default();
     if let Err(unfit) = pending.check(definition, bucket, key, &values, view)? {
         return Ok(Err(unfit));
@@ -493,7 +506,7 @@ impl Pending {
                 continue;
             };
             // An expired item no longer owns its value, even if it has not been removed yet.
-            let item = view.overlay.get(&owner, bucket, table, view.state)?;
+            let item = view.overlay.get(&owner, bucket, view.descriptor, view.state)?;
             if item.is_some_and(|item| !item.is_due(view.clock_ms)) {
                 return Ok(Err(IndexViolation::Clash(owner)));
             }
@@ -659,7 +672,7 @@ pub fn percent(record: &IndexRecord, buckets: BucketRange) -> u32 {
     }
     let all = u32::from(buckets.last.0 - buckets.first.0) + 1;
     let done = record.bucket.saturating_sub(u32::from(buckets.first.0)).min(all);
-    (done * 100 / all).min(99)
+    (done * 100 / all).max(record.estimated_percent).min(99)
 }
 
 #[cfg(test)]

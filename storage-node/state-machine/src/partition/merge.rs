@@ -66,6 +66,7 @@ impl PartitionState {
             | command::Command::EnableHistory(_)
             | command::Command::TrimHistory(_)
             | command::Command::TrimSessions(_)
+            | command::Command::Reorder(_)
             | command::Command::BuildIndex(_) => CommandResult::Done,
             command::Command::Meta(_) => return None,
         })

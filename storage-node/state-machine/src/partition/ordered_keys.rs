@@ -7,6 +7,7 @@
 use bytes::Bytes;
 
 use super::merging_iterator::MergingIterator;
+use super::{Descriptor, ItemOrder};
 use crate::engine::order_cache::OrderView;
 use crate::engine::{StateResult, StateView};
 use crate::keys::{self, KeyRange, MultiBucketRange};
@@ -23,6 +24,7 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 /// An iterator over a range in several buckets.
 pub struct OrderedKeys<'a> {
     state: &'a dyn StateView,
+    cache: Option<&'a OrderView>,
     reverse: bool,
     expected_keys: u64,
     cached: std::vec::IntoIter<Bytes>,
@@ -36,9 +38,37 @@ pub struct OrderedKeys<'a> {
 impl<'a> OrderedKeys<'a> {
     /// The caller reads about `expected_keys`, unless the range has fewer.
     pub fn new(state: &'a dyn StateView, range: MultiBucketRange, reverse: bool, expected_keys: u64) -> Self {
+        Self::with_cache(state, state.order_cache(), range, reverse, expected_keys)
+    }
+
+    /// The items between two keys. An empty `end` is the end of the table. The caller skips those that the descriptor
+    /// does not [include](Descriptor::includes).
+    pub fn items(
+        state: &'a dyn StateView,
+        descriptor: &Descriptor,
+        [start, end]: [&[u8]; 2],
+        reverse: bool,
+        expected_keys: u64,
+    ) -> Self {
+        let table = descriptor.table;
+        let buckets = descriptor.item_places();
+        let bound = |key| keys::item(table, buckets.first, key);
+        let end = if end.is_empty() { keys::items_of(table, buckets.first).end } else { bound(end) };
+        let keys = KeyRange { start: bound(start).min(end.clone()), end }.within_bucket();
+        let cache = state.order_cache().filter(|_| descriptor.layout.is(ItemOrder::ByBucket));
+        Self::with_cache(state, cache, MultiBucketRange { table, buckets, keys }, reverse, expected_keys)
+    }
+
+    fn with_cache(
+        state: &'a dyn StateView,
+        cache: Option<&'a OrderView>,
+        range: MultiBucketRange,
+        reverse: bool,
+        expected_keys: u64,
+    ) -> Self {
         let expected = usize::try_from(expected_keys).unwrap_or(usize::MAX);
         let count = expected.min(MAX_CACHED_KEYS) + EXTRA_CACHED_KEYS;
-        let cached = state.order_cache().and_then(|cache| cache.first_keys(&range, reverse, count));
+        let cached = cache.and_then(|cache| cache.first_keys(&range, reverse, count));
         let (cached, rest) = match cached {
             Some((found, keys)) if found.len() < count || expected < count => {
                 (found, MultiBucketRange { keys, ..range })
@@ -46,10 +76,11 @@ impl<'a> OrderedKeys<'a> {
             _ => (Vec::new(), range),
         };
         let (cached, current) = (cached.into_iter(), Default::default());
-        Self { state, reverse, expected_keys, cached, current, rest, merged: None, merged_keys: 0 }
+        Self { state, cache, reverse, expected_keys, cached, current, rest, merged: None, merged_keys: 0 }
     }
 
     /// The next key and value.
+    #[expect(clippy::should_implement_trait, reason = "the result borrows from the iterator")]
     pub fn next(&mut self) -> StateResult<Option<(&[u8], &[u8])>> {
         for key in &mut self.cached {
             if let Some(value) = self.state.get(&key)? {
@@ -68,10 +99,10 @@ impl<'a> OrderedKeys<'a> {
     /// Ends a successful read. If it was short and has missed the cache, this reads ahead for later ones, within
     /// `all`: all items, or all entries of the index.
     pub fn finish(self, all: impl FnOnce() -> KeyRange) {
-        let Self { state, reverse, rest, merged, merged_keys, .. } = self;
+        let Self { state, cache, reverse, rest, merged, merged_keys, .. } = self;
         let has_missed = merged.is_some() && merged_keys <= MAX_CACHED_KEYS;
         drop(merged);
-        let Some(cache) = state.order_cache().filter(|_| has_missed) else { return };
+        let Some(cache) = cache.filter(|_| has_missed) else { return };
         let Some(gap) = cache.record_miss(&rest, reverse, all()) else { return };
         let ahead = match reverse {
             true => KeyRange { start: gap.start.clone(), end: rest.keys.end.clone() },

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use placement::{Bucket, TableId};
 
 use super::descriptor::Descriptor;
+use super::layout::ItemOrder;
 use super::removals::Removals;
 use crate::engine::{Changes, StateError, StateResult, StateView};
 use crate::item::StoredItem;
@@ -36,7 +37,7 @@ pub trait PendingItems {
         &self,
         key: &[u8],
         bucket: Bucket,
-        table: TableId,
+        descriptor: &Descriptor,
         state: &dyn StateView,
     ) -> StateResult<Option<StoredItem>>;
 }
@@ -46,21 +47,27 @@ impl PendingItems for Overlay {
         &self,
         key: &[u8],
         bucket: Bucket,
-        table: TableId,
+        descriptor: &Descriptor,
         state: &dyn StateView,
     ) -> StateResult<Option<StoredItem>> {
         match self.pending.get(key) {
             Some(pending) => Ok(pending.item.clone()),
             None if self.cleared.contains(&bucket) => Ok(None),
-            None => read_item(state, table, bucket, key),
+            None if !self.cleared.is_empty() && !descriptor.layout.is(ItemOrder::ByBucket) => Ok(None),
+            None => read_item(state, descriptor, bucket, key),
         }
     }
 }
 
 impl Overlay {
-    /// Removes all items of these buckets, which are in ascending order.
-    pub fn clear(&mut self, buckets: &[Bucket]) {
-        self.pending.retain(|_, pending| buckets.binary_search(&pending.bucket).is_err());
+    /// Removes all items of these buckets, which are in ascending order. Unless they are stored by bucket, these are
+    /// all items.
+    pub fn clear(&mut self, buckets: &[Bucket], descriptor: &Descriptor) {
+        if descriptor.layout.is(ItemOrder::ByBucket) {
+            self.pending.retain(|_, pending| buckets.binary_search(&pending.bucket).is_err());
+        } else {
+            self.pending.values_mut().for_each(|pending| pending.item = None);
+        }
         self.cleared.extend(buckets);
         self.bytes += 64;
     }
@@ -103,7 +110,10 @@ impl Overlay {
             changes.delete_range(keys::items_of(descriptor.table, bucket));
         }
         for (key, Pending { bucket, item }) in self.pending.drain() {
-            let stored = keys::item(descriptor.table, bucket, &key);
+            if let Some(old) = descriptor.layout.old_place_of(bucket) {
+                changes.delete(keys::item(descriptor.table, old, &key));
+            }
+            let stored = descriptor.item_record(bucket, &key);
             match item {
                 Some(item) => changes.put(stored, item.encode()),
                 None => changes.delete(stored),
@@ -115,12 +125,20 @@ impl Overlay {
 /// The stored item of a key, even if it has expired.
 pub fn read_item(
     state: &dyn StateView,
-    table: TableId,
+    descriptor: &Descriptor,
     bucket: Bucket,
     key: &[u8],
 ) -> StateResult<Option<StoredItem>> {
-    let Some(bytes) = state.get(&keys::item(table, bucket, key))? else { return Ok(None) };
-    StoredItem::decode(bytes).map(Some).map_err(|why| damaged(table, key, &why))
+    let record = descriptor.item_record(bucket, key);
+    let mut found = state.get(&record)?;
+    if let Some(old) = descriptor.layout.old_place_of(bucket).filter(|_| found.is_none()) {
+        found = match state.get(&keys::item(descriptor.table, old, key))? {
+            // Without a snapshot, the item may have moved between the two reads.
+            None => state.get(&record)?,
+            found => found,
+        };
+    }
+    found.map(StoredItem::decode).transpose().map_err(|why| damaged(descriptor.table, key, &why))
 }
 
 /// The error for an item that cannot be decoded. It does not name the key, because all users see damage

@@ -141,7 +141,7 @@ impl IndexQuery<'_> {
             return Ok(Some(item.into_item(key, self.clocks.time_before(expires_at_ms))));
         }
         let bucket = descriptor.bucket_count.bucket_of_key(&key);
-        let Some(item) = read_item(state, descriptor.table, bucket, &key)? else {
+        let Some(item) = read_item(state, descriptor, bucket, &key)? else {
             return Err(StateError::Damaged {
                 what: format!("an entry of index {} of table {}", self.definition.name, descriptor.table),
                 why: format!("key {:?} does not exist", String::from_utf8_lossy(&key)),

@@ -1,16 +1,21 @@
 //! Reads of a partition's items. They do not go through the log.
 
 use bytes::Bytes;
-use placement::{Bucket, BucketRange};
 use proto::v1::{ScanPage, ScanPageRequest};
 
 use super::descriptor::Descriptor;
+use super::layout::ItemOrder;
 use super::ordered_keys::OrderedKeys;
 use super::overlay::{damaged, read_item};
-use super::selection::{MAX_PAGE_WORK_BYTES, Selection};
+use super::selection::Selection;
 use crate::engine::{PinnedState, StateResult, StateView};
 use crate::item::{self, StoredItem};
-use crate::keys::{self, KeyRange, MultiBucketRange};
+use crate::keys::{self, KeyRange};
+
+/// The search for the hash of a key ends after this much work, which takes about half a second.
+const MAX_SEARCH_BYTES: usize = 512 << 20;
+/// The work of an item in that search, without its contents.
+const SEARCHED_ITEM_BYTES: usize = 256;
 
 /// The result of a read by the partition's clock.
 #[derive(Debug, PartialEq)]
@@ -56,7 +61,7 @@ pub fn read_key(
     leader_ms: u64,
 ) -> StateResult<ReadResult> {
     let Some(bucket) = descriptor.bucket_of(key) else { return Ok(ReadResult::Absent) };
-    Ok(match read_item(state, descriptor.table, bucket, key)? {
+    Ok(match read_item(state, descriptor, bucket, key)? {
         None => ReadResult::Absent,
         Some(item) if item.is_due(clock_ms) => ReadResult::Absent,
         Some(item) if item.is_due(leader_ms) => ReadResult::Expiring,
@@ -72,37 +77,28 @@ pub fn scan_page(
     request: &ScanPageRequest,
     clocks: Clocks,
 ) -> StateResult<ScanPage> {
-    let only = request.bucket.and_then(|bucket| u16::try_from(bucket).ok()).map(Bucket);
-    if only.is_some_and(|only| !descriptor.buckets.contains(only)) {
-        return Ok(ScanPage::default());
-    }
-    let table = descriptor.table;
-    let buckets = only.map_or(descriptor.buckets, |only| BucketRange { first: only, last: only });
-    let mut range = scan_range(descriptor, buckets.first, request);
-    if let Some(hash) = request.after_hash.filter(|_| only.is_some()) {
-        range = after_hash(state, range, request.reverse, hash)?;
-    }
-    let range = MultiBucketRange { table, buckets, keys: range.within_bucket() };
-    let mut items = OrderedKeys::new(state, range, request.reverse, request.limit);
+    let start = match request.after_hash {
+        Some(hash @ 1..) => after_hash(state, descriptor, request, hash)?,
+        _ => request.start.clone(),
+    };
+    let mut items =
+        OrderedKeys::items(state, descriptor, [&start, &request.end], request.reverse, request.limit);
     let mut page = ScanPage::default();
     let mut selection = match Selection::of_page(request) {
         Ok(selection) => selection,
         Err(refused) => return Ok(ScanPage { failure: Some(refused), ..page }),
     };
     let (mut bytes, mut last_examined_key) = (0, Vec::new());
-    // A page of only keys reads their values too.
-    let mut read_bytes = 0;
     while let Some((key, value)) = items.next()? {
         let key = keys::user_key(key);
         let head = StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;
-        if !item::is_due(head.1, clocks.partition_ms) {
+        if !item::is_due(head.1, clocks.partition_ms) && descriptor.includes(key) {
             let full = page.items.len() as u64 == request.limit || bytes >= request.max_bytes;
-            if full || read_bytes >= MAX_PAGE_WORK_BYTES || selection.is_exhausted() {
+            if full || selection.is_exhausted() {
                 page.more = true;
                 page.last_examined_key = last_examined_key.into();
                 break;
             }
-            read_bytes += value.len();
             let stored = StoredItem::decode(Bytes::copy_from_slice(value))
                 .map_err(|why| damaged(descriptor.table, key, &why))?;
             let picked = if selection.is_active() {
@@ -115,6 +111,7 @@ pub fn scan_page(
                     }
                 }
             } else {
+                selection.count_read(value.len());
                 Some(stored)
             };
             if let Some(picked) = picked {
@@ -129,60 +126,79 @@ pub fn scan_page(
             }
         }
     }
-    items.finish(|| keys::items_of(table, buckets.first).within_bucket());
+    items.finish(|| keys::items_of(descriptor.table, descriptor.buckets.first).within_bucket());
     Ok(page)
 }
 
-/// Counts the partition's items that have not expired. The limits are numbers of items and of bytes; 0:
-/// no limit. If there are more items, the count is an estimate, and `more` is set.
+/// Counts the partition's items that have not expired, from a position on. The limits are numbers of items and of
+/// bytes; 0: no limit. If there are more items, `last_examined_key` is the next position.
 pub fn count_items(
-    state: &dyn PinnedState,
+    state: &dyn StateView,
     descriptor: &Descriptor,
+    position: &Bytes,
     (max_items, max_bytes): (u64, u64),
     clock_ms: u64,
 ) -> StateResult<ScanPage> {
-    let (mut count, mut bytes) = (0, 0);
-    for bucket in descriptor.buckets.iter() {
-        let mut items = state.iterate(&keys::items_of(descriptor.table, bucket), false)?;
-        while let Some((key, value)) = items.current() {
-            let (_, expires_at_ms) = StoredItem::decode_head(value)
-                .map_err(|why| damaged(descriptor.table, keys::user_key(key), &why))?;
-            if !item::is_due(expires_at_ms, clock_ms) {
+    let mut count = 0;
+    let mut bytes = 0;
+    for range in item_ranges(descriptor).filter_map(|range| range.starting_at(position)) {
+        let mut items = state.iterate(&range, false)?;
+        while let Some((record, value)) = items.current() {
+            let key = keys::user_key(record);
+            let (_, expires_at_ms) =
+                StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;
+            if !item::is_due(expires_at_ms, clock_ms) && descriptor.includes(key) {
                 if (max_items > 0 && count >= max_items) || (max_bytes > 0 && bytes >= max_bytes) {
-                    let count = estimate_items(state, descriptor, count, bucket, key);
-                    return Ok(ScanPage { count, more: true, ..ScanPage::default() });
+                    let last_examined_key = Bytes::copy_from_slice(record);
+                    return Ok(ScanPage { count, more: true, last_examined_key, ..ScanPage::default() });
                 }
                 count += 1;
             }
-            bytes += (key.len() + value.len()) as u64;
+            bytes += (record.len() + value.len()) as u64;
             items.advance()?;
         }
     }
     Ok(ScanPage { count, ..ScanPage::default() })
 }
 
-/// Estimates the number of items from those that were counted: the ones before a key in this bucket.
-/// Keys are spread over the buckets by their hash, so the counted files are like the others. Without
-/// files, the number of buckets decides.
-fn estimate_items(
+/// Counts the first items, and estimates the others by the sizes of their files. Then `more` is set.
+pub fn estimate_items(
     state: &dyn PinnedState,
     descriptor: &Descriptor,
-    counted: u64,
-    bucket: Bucket,
-    key: &[u8],
-) -> u64 {
-    let all: Vec<_> =
-        descriptor.buckets.iter().map(|bucket| keys::items_of(descriptor.table, bucket)).collect();
-    let mut read = all.clone();
-    read.truncate(usize::from(bucket.0 - descriptor.buckets.first.0) + 1);
-    if let Some(last) = read.last_mut() {
-        last.end = Bytes::copy_from_slice(key);
+    limits: (u64, u64),
+    clock_ms: u64,
+) -> StateResult<ScanPage> {
+    let all: Vec<_> = item_ranges(descriptor).collect();
+    let mut position = Bytes::new();
+    let mut count = 0;
+    loop {
+        let page = count_items(state, descriptor, &position, limits, clock_ms)?;
+        count += page.count;
+        position = page.last_examined_key;
+        if !page.more {
+            return Ok(ScanPage { count, ..ScanPage::default() });
+        }
+        let begun = all.iter().filter(|range| range.start <= position).cloned();
+        let read: Vec<_> =
+            begun.map(|range| KeyRange { end: range.end.min(position.clone()), ..range }).collect();
+        let (part, whole) = match state.approximate_bytes(&read) {
+            // Keys are spread over the buckets by their hash.
+            0 if descriptor.layout.is(ItemOrder::ByBucket) => (read.len() as u64, all.len() as u64),
+            // These items are in the memtables, so there are few of them.
+            0 => continue,
+            bytes => (bytes, state.approximate_bytes(&all)),
+        };
+        return Ok(ScanPage {
+            count: count.saturating_mul(whole.max(part)) / part,
+            more: true,
+            ..ScanPage::default()
+        });
     }
-    let (part, whole) = match state.approximate_bytes(&read) {
-        0 => (read.len() as u64, all.len() as u64),
-        bytes => (bytes, state.approximate_bytes(&all)),
-    };
-    counted.saturating_mul(whole.max(part)) / part
+}
+
+/// The ranges of the database that have the items.
+pub fn item_ranges(descriptor: &Descriptor) -> impl Iterator<Item = KeyRange> {
+    descriptor.item_places().iter().map(|bucket| keys::items_of(descriptor.table, bucket))
 }
 
 /// The length of the key hash that a numeric scan cursor holds in place of the last key. Together
@@ -198,38 +214,34 @@ pub fn key_hash(key: &[u8]) -> u64 {
     ((hash ^ hash >> KEY_HASH_BITS) & ((1 << KEY_HASH_BITS) - 1)).max(1)
 }
 
-/// The rest of a range after the first key with this hash. If there is none, the key has been
-/// deleted meanwhile, and the whole range is left: repeating items is better than skipping some.
-fn after_hash(state: &dyn StateView, range: KeyRange, reverse: bool, hash: u64) -> StateResult<KeyRange> {
-    let mut iterator = state.iterate(&range, reverse)?;
-    while let Some((key, _)) = iterator.current() {
-        if key_hash(keys::user_key(key)) == hash {
-            return Ok(range.after(key, reverse));
+/// The position after the first key with this hash. If the key has been deleted or is too far away, the scan begins
+/// again: repeating items is better than skipping some.
+fn after_hash(
+    state: &dyn StateView,
+    descriptor: &Descriptor,
+    request: &ScanPageRequest,
+    hash: u64,
+) -> StateResult<Bytes> {
+    let mut items = OrderedKeys::items(state, descriptor, [&request.start, &request.end], false, u64::MAX);
+    let mut bytes = 0;
+    while let Some((record, value)) = items.next()?.filter(|_| bytes < MAX_SEARCH_BYTES) {
+        let key = keys::user_key(record);
+        if key_hash(key) == hash {
+            return Ok([key, &[0]].concat().into());
         }
-        iterator.advance()?;
+        bytes += SEARCHED_ITEM_BYTES + record.len() + value.len();
     }
-    Ok(range)
-}
-
-/// The part of a bucket that a scan covers.
-fn scan_range(descriptor: &Descriptor, bucket: Bucket, request: &ScanPageRequest) -> KeyRange {
-    let whole = keys::items_of(descriptor.table, bucket);
-    let start = keys::item(descriptor.table, bucket, &request.start);
-    let end = match request.end.is_empty() {
-        true => whole.end,
-        false => keys::item(descriptor.table, bucket, &request.end),
-    };
-    // RocksDB does not accept a start after the end. Such a range is empty.
-    if start > end { KeyRange { start: end.clone(), end } } else { KeyRange { start, end } }
+    Ok(request.start.clone())
 }
 
 #[cfg(test)]
 mod tests {
-    use placement::{BucketCount, BucketRange, Epoch, TableId};
+    use placement::{Bucket, BucketCount, BucketRange, Epoch, TableId};
 
     use super::*;
     use crate::engine::{Changes, StateEngine};
     use crate::memory::MemoryState;
+    use crate::partition::ItemLayout;
 
     #[test]
     fn items_are_counted_up_to_a_limit_and_estimated_above_it() {
@@ -242,6 +254,7 @@ mod tests {
             reshaped_at: 0,
             frozen_for: None,
             version_floor: 0,
+            layout: ItemLayout::default(),
         };
         let state = MemoryState::new();
         let mut changes = Changes::default();
@@ -258,7 +271,7 @@ mod tests {
         }
         state.write(changes).unwrap();
         let count = |limits| {
-            let page = count_items(&*state.pin(), &descriptor, limits, 5).unwrap();
+            let page = estimate_items(&*state.pin(), &descriptor, limits, 5).unwrap();
             (page.count, page.more)
         };
         assert_eq!(count((0, 0)), (ITEMS, false), "without the expired items");

@@ -52,6 +52,11 @@ impl Selection {
         self.items >= MAX_PAGE_ITEMS || self.work >= MAX_PAGE_WORK_BYTES
     }
 
+    /// Counts a value that needs no selection. A page of only keys reads them too.
+    pub fn count_read(&mut self, bytes: usize) {
+        self.work = self.work.saturating_add(bytes);
+    }
+
     /// The selected part of an item; `None` if the filter rejects the item.
     pub fn select(&mut self, item: StoredItem) -> Result<Option<StoredItem>, Failure> {
         self.items += 1;

@@ -20,6 +20,7 @@ use prost::Message;
 use proto::v1::{Origin, Split};
 
 use super::descriptor::Descriptor;
+use super::layout::ItemOrder;
 use super::progress::Progress;
 use super::state::PartitionState;
 use crate::LogPosition;
@@ -55,6 +56,9 @@ impl PartitionState {
             // Repeated command: it succeeds if it is the same split.
             let cut_here = u32::from(self.descriptor.buckets.last.0) + 1 == split.first_bucket;
             return Ok(cut_here && self.descriptor.reshaped_at > 0);
+        }
+        if !self.descriptor.layout.is(ItemOrder::ByBucket) {
+            return Ok(false);
         }
         let Some(upper) = self.upper_part(split) else { return Ok(false) };
         let Some(replicas) = replicas_of(split) else { return Ok(false) };
@@ -129,7 +133,7 @@ impl PartitionState {
                 Change::DeleteRange(gone) => {
                     records.retain(|key, _| *key < gone.start || *key >= gone.end);
                 }
-                Change::Put(..) => {}
+                Change::Put(..) | Change::Delta(..) => {}
             }
         }
         // Pending changes of the index records are stored separately.

@@ -143,6 +143,7 @@ impl PartitionState {
                 matches!(
                     command,
                     command::Command::BuildIndex(_)
+                        | command::Command::Reorder(_)
                         | command::Command::Configure(_)
                         | command::Command::Split(_)
                         | command::Command::Absorb(_)
@@ -160,6 +161,14 @@ impl PartitionState {
             if let Some(command::Command::BuildIndex(build)) = &command.command {
                 self.build_index(build, state)?;
             }
+        }
+        // A second step would not see the changes of the first.
+        let step = batch.commands.iter().find_map(|command| match command.command {
+            Some(command::Command::Reorder(step)) => Some(step),
+            _ => None,
+        });
+        if let Some(step) = step {
+            self.reorder(step, state)?;
         }
         let mut answers = Vec::with_capacity(batch.commands.len());
         let mut reshaping = Vec::new();
@@ -217,7 +226,7 @@ impl PartitionState {
         state: &dyn StateView,
     ) -> Result<Option<CommandResult>, ApplyError> {
         Ok(match command.command {
-            Some(command::Command::BuildIndex(_)) => Some(CommandResult::Done),
+            Some(command::Command::BuildIndex(_) | command::Command::Reorder(_)) => Some(CommandResult::Done),
             Some(command::Command::Digest(digest)) => Some(CommandResult::Digest(digest.id)),
             Some(command::Command::Configure(configure)) => {
                 self.configure(configure.settings.unwrap_or_default(), state)?;

@@ -12,6 +12,7 @@ use state_machine::engine::{Changes, StateEngine};
 use state_machine::item::StoredItem;
 use state_machine::keys;
 use state_machine::memory::MemoryState;
+use state_machine::partition::ItemLayout;
 use state_machine::partition::execution::{Cost, EffectSize, Evaluator, WriteRequest};
 use state_machine::partition::standalone::encode_entry;
 use state_machine::partition::{CommandResult, Descriptor, PartitionState};
@@ -164,6 +165,7 @@ fn load(engine: &MemoryState) -> PartitionState {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     };
     PartitionState::load(GROUP, descriptor, engine).unwrap()
 }

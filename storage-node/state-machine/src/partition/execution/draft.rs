@@ -5,8 +5,11 @@
 //! ```
 //!
 //! A read looks at them in this order. A page that changes several times within an entry is logged once.
+//!
+//! A small change of a large record is logged as a [delta](crate::delta). The limits count whole records, so they do
+//! not depend on that choice.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{AddAssign, SubAssign};
 use std::sync::Arc;
 
@@ -17,6 +20,7 @@ use proto::v1::{Failure, ItemWrite, PageWrite, Reason, TableSettings};
 use self::items::{Items, Keep, Write};
 use super::ReadView;
 use super::meter::{Cost, Meter, Metered};
+use crate::delta::{Delta, MIN_RECORD_BYTES};
 use crate::item::StoredItem;
 use crate::json::tree::max_tree_bytes;
 use crate::pages::truncation_bytes;
@@ -33,13 +37,20 @@ pub(super) const LOOKUP_BYTES: usize = 512;
 /// The work of parsing one byte of JSON.
 pub(super) const JSON_WORK_PER_BYTE: usize = 4;
 const PAGE_OVERHEAD_BYTES: usize = 24;
-/// A smaller value is logged again with a new deadline. That is cheaper than a read on each replica.
+/// A smaller value is logged again with a new deadline or a small change. That is cheaper than a read on each replica.
 const MIN_KEPT_VALUE_BYTES: usize = 1 << 10;
 
 /// The key of a collection, and the number of a page.
 type PageId = (Bytes, u64);
-/// None: the page is removed.
-type Pages = BTreeMap<PageId, Option<Bytes>>;
+type Pages = BTreeMap<PageId, PendingPage>;
+
+#[derive(Debug)]
+struct PendingPage {
+    /// None: the page is removed.
+    content: Option<Bytes>,
+    /// The content before the first change, if the log may have a delta.
+    base: Option<Bytes>,
+}
 
 /// The pending changes of a leader.
 #[derive(Debug)]
@@ -49,7 +60,8 @@ pub(super) struct Draft {
     committed_counter: u64,
     constraint: Arc<ValueConstraint>,
     indexes: Indexes,
-    touches_have_revisions: bool,
+    /// Whether the history has pages and touches.
+    has_continuous_backup: bool,
     /// Whether the history has the replaced items.
     keeps_before: bool,
     has_pages_or_deadlines: bool,
@@ -101,7 +113,7 @@ impl Draft {
             counter: progress.counter,
             committed_counter: progress.counter,
             constraint,
-            touches_have_revisions: retention.is_some() && settings.is_some_and(has_continuous_backup),
+            has_continuous_backup: retention.is_some() && settings.is_some_and(has_continuous_backup),
             keeps_before: retention.is_some_and(|retention| retention.before),
             has_pages_or_deadlines: progress.has_pages_or_deadlines,
             indexes,
@@ -122,7 +134,7 @@ impl Draft {
     /// A page that has changed. The inner value is absent if it was removed.
     pub fn page(&self, key: &Bytes, number: u64) -> Option<&Option<Bytes>> {
         let page = (key.clone(), number);
-        self.unit_pages.get(&page).or_else(|| self.committed_page(&page))
+        self.unit_pages.get(&page).map(|page| &page.content).or_else(|| self.committed_page(&page))
     }
 
     /// Begins a unit.
@@ -148,16 +160,18 @@ impl Draft {
         self.counter = self.committed_counter;
     }
 
-    /// Changes a key, unless the table rejects that. See [`Draft::needs_replaced_items`] for `before`.
+    /// Changes a key, unless the table rejects that. See [`Draft::needs_replaced_items`] for `before`. In an
+    /// update, the command has read that item. Other writes rarely keep any of it.
     pub fn write(
         &mut self,
         key: &Bytes,
         change: ItemChange,
         before: Option<&StoredItem>,
+        is_update: bool,
         view: ReadView<'_>,
         meter: &mut Meter,
     ) -> Metered<()> {
-        let has_revision = self.touches_have_revisions || !matches!(change, ItemChange::Touch(_));
+        let has_revision = self.has_continuous_backup || !matches!(change, ItemChange::Touch(_));
         let revision = self.counter + u64::from(has_revision);
         let (kind, item) = match change {
             ItemChange::Put(item) => {
@@ -178,7 +192,10 @@ impl Draft {
         self.has_pages_or_deadlines |= item.as_ref().is_some_and(StoredItem::has_pages_or_deadline);
         self.counter = revision;
         let is_copied = self.keeps_before || matches!(kind, Kind::Renew | Kind::Touch);
+        let base =
+            before.filter(|item| is_update && kind == Kind::Put && item.value.len() >= MIN_KEPT_VALUE_BYTES);
         let write = Write {
+            base: base_for(base.map(|item| &item.value), item.as_ref().map(|item| &item.value)),
             kind,
             key: key.clone(),
             revision,
@@ -192,32 +209,53 @@ impl Draft {
         Ok(())
     }
 
-    pub fn write_page(&mut self, key: &Bytes, number: u64, content: Option<Bytes>) {
+    pub fn write_page(&mut self, key: &Bytes, number: u64, content: Option<Bytes>, before: Option<Bytes>) {
+        let base = base_for(before.filter(|_| !self.has_continuous_backup).as_ref(), content.as_ref());
         self.unit_size.logged += page_bytes(key.len(), content.as_ref());
-        self.unit_size.logged -= insert_page(&mut self.unit_pages, (key.clone(), number), content);
+        self.unit_size.logged -=
+            insert_page(&mut self.unit_pages, (key.clone(), number), PendingPage { content, base });
     }
 
     /// The writes for the next entry. The last put of a collection has its pages.
-    pub fn take_entry(&mut self) -> Vec<ItemWrite> {
+    pub fn take_entry(&mut self, random: &dyn Fn() -> u64) -> Vec<ItemWrite> {
         let pending = self.items.take_entry();
+        // Replicas drop the old pages of these keys before they get the new ones.
+        let truncated: BTreeSet<&Bytes> = pending
+            .iter()
+            .flatten()
+            .filter(|write| write.page_count() < write.replaced_page_count)
+            .map(|write| &write.key)
+            .collect();
         let mut writes = Vec::with_capacity(pending.len());
         for write in pending.iter().rev().flatten() {
             let item = write.item.as_ref();
             let mut pages = Vec::new();
             if !write.keeps_value() && !self.entry_pages.is_empty() {
                 let of_key = (write.key.clone(), 0)..=(write.key.clone(), u64::MAX);
-                let page_count = item.map_or(0, StoredItem::page_count);
                 let changed = self.entry_pages.extract_if(of_key, |_, _| true);
-                for (page, content) in changed.filter(|((_, number), _)| *number <= page_count) {
-                    pages.push(PageWrite { number: page.1, content: content.clone() });
+                for (page, PendingPage { content, base }) in
+                    changed.filter(|(page, _)| page.1 <= write.page_count())
+                {
+                    let versions = base.filter(|_| !truncated.contains(&write.key)).zip(content.as_ref());
+                    let delta = versions.and_then(|(old, new)| Delta::between(&old, new)?.for_page(random()));
+                    let is_delta = delta.is_some();
+                    pages.push(PageWrite {
+                        number: page.1,
+                        content: delta.or_else(|| content.clone()),
+                        is_delta,
+                    });
                     self.pages_in_flight.insert(page, content);
                 }
             }
+            let versions = write.base.as_ref().zip(item);
+            let delta =
+                versions.and_then(|(old, new)| Delta::between(old, &new.value)).map(Delta::into_bytes);
             writes.push(ItemWrite {
                 kind: write.kind.into(),
                 key: write.key.clone(),
                 revision: write.revision,
-                value: write.logged_value().cloned().unwrap_or_default(),
+                is_delta: delta.is_some(),
+                value: delta.or_else(|| write.logged_value().cloned()).unwrap_or_default(),
                 content: item.map_or(0, |item| item.content.into()),
                 expires_at_ms: item.map_or(0, |item| item.expires_at_ms),
                 pages,
@@ -232,7 +270,7 @@ impl Draft {
     }
 
     fn committed_page(&self, page: &PageId) -> Option<&Option<Bytes>> {
-        self.entry_pages.get(page).or_else(|| self.pages_in_flight.get(page))
+        self.entry_pages.get(page).map(|page| &page.content).or_else(|| self.pages_in_flight.get(page))
     }
 
     /// Checks a new value against the table's constraint. Returns how the put is logged.
@@ -307,10 +345,20 @@ impl SubAssign for EffectSize {
     }
 }
 
+/// Keeps an old record for a delta, if both are large and have a similar size.
+fn base_for(old: Option<&Bytes>, new: Option<&Bytes>) -> Option<Bytes> {
+    let bytes = new?.len();
+    old.filter(|old| bytes >= MIN_RECORD_BYTES && (bytes / 2..=2 * bytes).contains(&old.len())).cloned()
+}
+
 /// Returns the size of the change that it replaces.
-fn insert_page(pages: &mut Pages, page: PageId, content: Option<Bytes>) -> usize {
-    let key_bytes = page.0.len();
-    pages.insert(page, content).map_or(0, |replaced| page_bytes(key_bytes, replaced.as_ref()))
+fn insert_page(pages: &mut Pages, page: PageId, change: PendingPage) -> usize {
+    let Some(earlier) = pages.get_mut(&page) else {
+        pages.insert(page, change);
+        return 0;
+    };
+    earlier.base = base_for(earlier.base.as_ref(), change.content.as_ref());
+    page_bytes(page.0.len(), std::mem::replace(&mut earlier.content, change.content).as_ref())
 }
 
 /// Each replica writes the key with each page.

@@ -16,6 +16,7 @@ use super::native::NativeUnit;
 use super::store::Writer;
 use super::{Host, Interruption, ReadView, WriteRequest, redis};
 use crate::keys;
+use crate::partition::ItemOrder;
 use crate::partition::sessions::{PendingSessions, stored_response};
 
 /// A batch or an expiry begins no further operation after this much work, so that other requests get their turn.
@@ -168,17 +169,36 @@ impl EntryBuilder<'_> {
         };
         let last_bucket = clear.last_bucket.min(descriptor.buckets.last.0.into());
         let buckets = BucketRange { first: owned(clear.first_bucket)?, last: owned(last_bucket)? };
+        let is_by_bucket = descriptor.layout.is(ItemOrder::ByBucket);
+        if !is_by_bucket && buckets != descriptor.buckets {
+            let message =
+                "the items of this table are stored in a single order: clear all its buckets together";
+            return Ok(proto::failure::invalid(message).into());
+        }
         if tier == Tier::Inline {
             return Err(Interruption::NeedsTier(Tier::Thread));
         }
+        let pending = self.writer.draft.items.all_last().map(|write| self.view.bucket_of(&write.key));
         let pending: BTreeSet<Bucket> =
-            self.writer.draft.items.all_last().map(|write| self.view.bucket_of(&write.key)).collect();
+            pending.flat_map(|bucket| [bucket, descriptor.layout.place_of(bucket)]).collect();
+        // A clear must also remove data that cannot be read.
+        let has_records =
+            |range| !state.iterate(&range, false).is_ok_and(|records| records.current().is_none());
+        let table = descriptor.table;
         let mut occupied = Vec::new();
         for bucket in buckets.iter() {
             self.writer.cost.work_bytes += LOOKUP_BYTES;
-            // A clear must also remove data that cannot be read.
-            let items = state.iterate(&keys::items_of(descriptor.table, bucket), false);
-            if pending.contains(&bucket) || !items.is_ok_and(|items| items.current().is_none()) {
+            let others = || {
+                [
+                    keys::pages_of(table, bucket),
+                    keys::indexes_of(table, bucket),
+                    keys::due_by(table, bucket, u64::MAX),
+                ]
+            };
+            if pending.contains(&bucket)
+                || has_records(keys::items_of(table, bucket))
+                || !is_by_bucket && others().into_iter().any(has_records)
+            {
                 occupied.push(bucket.0.into());
             }
         }

@@ -160,7 +160,7 @@ impl Evaluator {
                 break;
             }
         }
-        let entry = chain.take_entry((host.random)().max(1));
+        let entry = chain.take_entry(host.random);
         self.proposed_growth_bytes = self.growth_bytes.get();
         // The draft does not know the effect of a clear.
         if chain.bytes >= MAX_CHAIN_BYTES || entry.effects.clear.is_some() {
@@ -250,7 +250,8 @@ impl Chain {
         Ok(())
     }
 
-    fn take_entry(&mut self, id: u64) -> EvaluatedEntry {
+    fn take_entry(&mut self, random: &dyn Fn() -> u64) -> EvaluatedEntry {
+        let id = random().max(1);
         let OpenEntry { responses, response_bytes, cost, clear, .. } = std::mem::take(&mut self.entry);
         let size = self.draft.entry_size;
         self.bytes += (size.total() + response_bytes).max(MIN_ENTRY_BYTES);
@@ -258,7 +259,7 @@ impl Chain {
             id,
             base: Some(std::mem::replace(&mut self.base, Base::AfterEffects(id))),
             responses: self.sessions.take_entry(),
-            writes: self.draft.take_entry(),
+            writes: self.draft.take_entry(random),
             counter: self.draft.counter,
             clear,
         };

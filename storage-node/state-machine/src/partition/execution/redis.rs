@@ -143,8 +143,7 @@ impl<'a> Unit<'a> {
 
     /// The slot to which the unit is limited. None: it may use all keys of the table.
     fn slot(self, descriptor: &Descriptor) -> Result<Option<Slot>, Interruption> {
-        let has_all_keys = u32::from(descriptor.buckets.count()) == u32::from(descriptor.bucket_count.get());
-        if self.environment.any_keys && has_all_keys && descriptor.frozen_for.is_none() {
+        if self.environment.any_keys && descriptor.has_all_buckets() && descriptor.frozen_for.is_none() {
             return Ok(None);
         }
         let key = self.keys().next().map_or(&[][..], |key| &key[..]);

@@ -145,9 +145,15 @@ impl Store for RedisStore<'_> {
         self.with(|store| store.page(key, number))
     }
 
-    fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Result<()> {
+    fn set_page(
+        &mut self,
+        key: &Bytes,
+        number: u64,
+        page: Option<Bytes>,
+        before: Option<Bytes>,
+    ) -> Result<()> {
         self.check_key(key)?;
-        self.with(|store| store.set_page(key, number, page))
+        self.with(|store| store.set_page(key, number, page, before))
     }
 
     /// Only the granted prefixes are read. Otherwise the limit on work would reveal other keys.

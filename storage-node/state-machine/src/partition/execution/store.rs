@@ -176,9 +176,15 @@ impl<'a> PartitionStore<'a> {
         Ok(page)
     }
 
-    pub fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Metered<()> {
+    pub fn set_page(
+        &mut self,
+        key: &Bytes,
+        number: u64,
+        page: Option<Bytes>,
+        before: Option<Bytes>,
+    ) -> Metered<()> {
         self.meter.charge(LOOKUP_BYTES + key.len() + page.as_ref().map_or(0, Bytes::len))?;
-        self.writer.as_mut().ok_or(Interruption::NeedsWrite)?.draft.write_page(key, number, page);
+        self.writer.as_mut().ok_or(Interruption::NeedsWrite)?.draft.write_page(key, number, page, before);
         self.check_output()
     }
 
@@ -186,7 +192,7 @@ impl<'a> PartitionStore<'a> {
     pub fn keys(&mut self, prefix: &[u8]) -> Metered<Vec<Bytes>> {
         let ReadView { descriptor, state, .. } = self.view;
         let mut deadlines = BTreeMap::new();
-        for bucket in descriptor.buckets.iter() {
+        for bucket in descriptor.item_places().iter() {
             self.meter.charge(LOOKUP_BYTES + prefix.len())?;
             let start = keys::item(descriptor.table, bucket, prefix);
             let range = KeyRange { end: after_prefix(&start), start };
@@ -248,7 +254,7 @@ impl<'a> PartitionStore<'a> {
         let is_pending = pending.is_some();
         let mut item = match pending {
             Some(write) => write.item.clone(),
-            None => read_item(self.view.state, self.view.descriptor.table, self.view.bucket_of(key), key)?,
+            None => read_item(self.view.state, self.view.descriptor, self.view.bucket_of(key), key)?,
         };
         // One large value is no reason to repeat a read on another thread.
         let is_exempt = self.writer.is_none()
@@ -279,14 +285,16 @@ impl<'a> PartitionStore<'a> {
     fn write(&mut self, key: &Bytes, change: ItemChange) -> Metered<u64> {
         check_limit(Limit::DerivedBytes, MAX_DERIVED_BYTES, self.effect_size().derived)?;
         self.meter.charge(LOOKUP_BYTES + key.len())?;
-        let before = match self.last_read.take() {
-            Some((read, item)) if read == key => item,
+        let last_read = self.last_read.take().filter(|(read, _)| read == key);
+        let is_update = last_read.is_some();
+        let before = match last_read {
+            Some((_, item)) => item,
             _ if self.draft().is_some_and(Draft::needs_replaced_items) => self.stored_item(key)?,
             _ => None,
         };
         self.last_read = None;
         let draft = &mut *self.writer.as_mut().ok_or(Interruption::NeedsWrite)?.draft;
-        draft.write(key, change, before.as_ref(), self.view, &mut self.meter)?;
+        draft.write(key, change, before.as_ref(), is_update, self.view, &mut self.meter)?;
         let revision = draft.counter;
         self.check_output().map(|()| revision)
     }

@@ -15,6 +15,7 @@ use crate::partition::state::tests::{Fixture, fixture};
 
 mod limits;
 mod space;
+mod storage;
 mod write_path;
 
 /// A leader, and the replica that applies its entries.

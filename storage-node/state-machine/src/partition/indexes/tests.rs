@@ -32,7 +32,7 @@ fn configure(version: u64, indexes: Vec<IndexSettings>) -> Proposal {
 }
 
 fn build(index: u32, items: u32) -> Proposal {
-    command::Command::BuildIndex(BuildIndex { index, items, bytes: u32::MAX }).into()
+    command::Command::BuildIndex(BuildIndex { index, items, bytes: u32::MAX, estimated_percent: 0 }).into()
 }
 
 fn put(key: &str, value: &str) -> OperationKind {
@@ -507,7 +507,15 @@ fn no_entry_writes_index_entries_without_a_limit() {
     for _ in 0..7 {
         apply(
             1,
-            vec![command::Command::BuildIndex(BuildIndex { index: 1, items: 1000, bytes: 8 << 20 }).into()],
+            vec![
+                command::Command::BuildIndex(BuildIndex {
+                    index: 1,
+                    items: 1000,
+                    bytes: 8 << 20,
+                    estimated_percent: 0,
+                })
+                .into(),
+            ],
         );
     }
     assert!(apply(2, vec![operation(atomic(puts.clone().collect()))]).contains("OverLimit"));

@@ -15,6 +15,7 @@ use proto::v1::{
 use super::*;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
+use crate::partition::ItemLayout;
 use crate::partition::Progress;
 use crate::partition::execution::Proposal;
 use crate::partition::indexes::read_record;
@@ -36,6 +37,7 @@ fn owned(first: u16, last: u16) -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 
@@ -208,7 +210,8 @@ fn a_frozen_partition_does_not_change_until_it_is_thawed() {
         configure(with_history(7)),
         command::Command::TrimHistory(TrimHistory { up_to: 1 }).into(),
         command::Command::TrimSessions(TrimSessions { keep: 0 }).into(),
-        command::Command::BuildIndex(BuildIndex { index: 1, items: 1, bytes: 1 }).into(),
+        command::Command::BuildIndex(BuildIndex { index: 1, items: 1, bytes: 1, estimated_percent: 0 })
+            .into(),
         absorb(),
     ] {
         it.entry(UPPER, 9_000, command);
@@ -422,7 +425,10 @@ fn an_index_is_ready_when_it_is_built_for_both_parts() {
     let index = IndexSettings { id: 1, name: "city".into(), path: "$.c".into(), ..IndexSettings::default() };
     let settings = |version, indexes| TableSettings { version, indexes, ..TableSettings::default() };
     let declared = || configure(settings(1, vec![index.clone()]));
-    let build = |items| command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX }).into();
+    let build = |items| {
+        command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX, estimated_percent: 0 })
+            .into()
+    };
     // The state of the index in each partition: unknown, partly built or complete.
     for of_lower in [None, Some(0), Some(3), Some(100)] {
         for of_upper in [None, Some(0), Some(3), Some(100)] {

@@ -9,6 +9,7 @@ use crate::LogPosition;
 use crate::engine::{Changes, StateEngine};
 use crate::membership::MembershipRecord;
 use crate::memory::MemoryState;
+use crate::partition::ItemLayout;
 use crate::partition::PartitionState;
 use crate::partition::read::{ReadResult, read_key};
 
@@ -28,6 +29,7 @@ fn owned() -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 

@@ -209,7 +209,7 @@ fn store(sessions: &mut Sessions, records: &mut BTreeMap<Bytes, Bytes>) -> usize
                 records.insert(key, value);
             }
             Change::Delete(key) => drop(records.remove(&key)),
-            Change::DeleteRange(_) => panic!("sessions delete no ranges"),
+            other => panic!("sessions only put and delete: {other:?}"),
         }
     }
     bytes

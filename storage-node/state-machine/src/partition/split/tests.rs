@@ -13,6 +13,7 @@ use super::*;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::partition::CommandResult;
+use crate::partition::ItemLayout;
 use crate::partition::execution::{Proposal, WriteRequest};
 use crate::partition::indexes::read_record;
 use crate::partition::read::{ReadResult, read_key};
@@ -32,6 +33,7 @@ fn whole() -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 
@@ -309,7 +311,10 @@ fn an_index_build_continues_in_both_partitions() {
     };
     let settings = TableSettings { version: 1, indexes: vec![index], ..TableSettings::default() };
     let configure: Proposal = command::Command::Configure(Configure { settings: Some(settings) }).into();
-    let build = |items| command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX }).into();
+    let build = |items| {
+        command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX, estimated_percent: 0 })
+            .into()
+    };
     let cut = || command::Command::Split(split()).into();
     let puts = (0..20).map(|number| {
         let put = PutRequest {
@@ -374,4 +379,14 @@ fn a_clear_is_applied_once_and_says_which_buckets_it_has_cleared() {
     assert_eq!(it.propose(clear(1)), cleared(3));
     assert_eq!(it.partition.progress.counter, revision, "the retry has changed nothing");
     assert_eq!(it.propose(clear(2)), cleared(1));
+}
+
+#[test]
+fn a_partition_is_split_only_while_its_items_are_stored_by_bucket() {
+    let mut it = crate::partition::state::tests::fixture();
+    for (single_order, is_split) in [(true, false), (true, false), (false, false), (false, true)] {
+        let step = command::Command::Reorder(proto::v1::Reorder { single_order, items: 1, bytes: 1 });
+        let results = it.entry(1, vec![step.into(), command::Command::Split(split()).into()]);
+        assert!(matches!(results[1], CommandResult::Reshaped(done) if done == is_split), "{results:?}");
+    }
 }

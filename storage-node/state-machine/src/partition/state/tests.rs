@@ -10,6 +10,7 @@ use super::*;
 use crate::change::{ChangeKind, StoredChange};
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
+use crate::partition::ItemLayout;
 use crate::partition::execution::Proposal;
 use crate::partition::expiry::is_exact;
 use crate::partition::operations::MAX_OPERATION_READ_BYTES;
@@ -35,6 +36,7 @@ fn descriptor() -> Descriptor {
         reshaped_at: 0,
         frozen_for: None,
         version_floor: 0,
+        layout: ItemLayout::default(),
     }
 }
 

@@ -27,13 +27,13 @@ impl Draft {
             let key = &write.key;
             let before = match previous {
                 Some(previous) => previous.item.clone(),
-                None => read_item(view.state, view.descriptor.table, view.bucket_of(key), key)?,
+                None => read_item(view.state, view.descriptor, view.bucket_of(key), key)?,
             };
             growth += item_bytes(key, write.item.as_ref()) - item_bytes(key, before.as_ref());
             let old_count = before.as_ref().map_or(0, StoredItem::page_count);
-            let new_count = write.item.as_ref().map_or(0, StoredItem::page_count);
-            for ((_, number), content) in self.unit_pages.range((key.clone(), 0)..=(key.clone(), new_count)) {
-                growth += record_bytes(key, content.as_deref());
+            let new_count = write.page_count();
+            for ((_, number), page) in self.unit_pages.range((key.clone(), 0)..=(key.clone(), new_count)) {
+                growth += record_bytes(key, page.content.as_deref());
                 if *number <= old_count {
                     growth -= self.committed_page_bytes(key, *number, view)?;
                 }

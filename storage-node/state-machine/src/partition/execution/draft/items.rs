@@ -9,12 +9,13 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use placement::{Bucket, TableId};
+use placement::Bucket;
 use proto::v1::item_write::Kind;
 
 use super::EffectSize;
 use crate::engine::{StateResult, StateView};
 use crate::item::StoredItem;
+use crate::partition::Descriptor;
 use crate::partition::overlay::{PendingItems, read_item};
 
 /// The size of a write in an entry, without its key and value. Its memory is a few times more.
@@ -47,6 +48,8 @@ pub(in super::super) struct Write {
     pub key: Bytes,
     pub revision: u64,
     pub item: Option<StoredItem>,
+    /// The replaced value, if the log may have a delta.
+    pub base: Option<Bytes>,
     pub replaced_page_count: u64,
     pub replaced_expires_at_ms: u64,
     /// The size of a stored value that replicas copy for this write.
@@ -125,6 +128,7 @@ impl Items {
         let previous = write.previous.filter(|previous| *previous >= start)?;
         let mut replaced = earlier.get_mut(previous)?.take_if(|write| !write.is_kept(self.keeps))?;
         write.previous = replaced.previous;
+        write.base = super::base_for(replaced.base.as_ref(), write.logged_value());
         write.replaced_page_count = replaced.replaced_page_count;
         write.replaced_expires_at_ms = replaced.replaced_expires_at_ms;
         std::mem::swap(&mut write.copied_bytes, &mut replaced.copied_bytes);
@@ -137,10 +141,11 @@ impl PendingItems for Items {
         &self,
         key: &[u8],
         bucket: Bucket,
-        table: TableId,
+        descriptor: &Descriptor,
         state: &dyn StateView,
     ) -> StateResult<Option<StoredItem>> {
-        self.last(key).map_or_else(|| read_item(state, table, bucket, key), |write| Ok(write.item.clone()))
+        self.last(key)
+            .map_or_else(|| read_item(state, descriptor, bucket, key), |write| Ok(write.item.clone()))
     }
 }
 
@@ -150,7 +155,11 @@ impl Write {
         matches!(self.kind, Kind::Renew | Kind::Touch)
     }
 
-    /// The value in the log.
+    pub fn page_count(&self) -> u64 {
+        self.item.as_ref().map_or(0, StoredItem::page_count)
+    }
+
+    /// The value in the log, unless that has a delta.
     pub fn logged_value(&self) -> Option<&Bytes> {
         self.item.as_ref().filter(|_| !self.keeps_value()).map(|item| &item.value)
     }

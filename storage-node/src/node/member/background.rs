@@ -1,0 +1,294 @@
+//! The background tasks of a member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use placement::NodeState;
+use tokio::sync::Notify;
+
+use super::Member;
+use crate::config::MemoryBudget;
+use crate::config::processor_limit::usable_processors;
+use crate::control::SUPPORTED_CLUSTER_VERSION;
+use crate::control::clock_check;
+use crate::control::identity::{Identity, KnownNode};
+use crate::control::join;
+use crate::control::map_watcher::MapWatcher;
+use crate::control::scheduler::Scheduler;
+use crate::node::Node;
+use crate::node::reporter::Reporter;
+use crate::node::{maintenance, rewrites, settings};
+use crate::raft::coalescing;
+use crate::raft::health::Health;
+use crate::raft::hibernation::monitor;
+use crate::raft::network::liveness;
+use crate::repair::replicas::Repair;
+use crate::router::MapRefresh;
+use crate::seams::{clock, fatal, threads};
+use crate::storage::StateFiles;
+
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Member {
+    pub(super) fn start_control(self: &Arc<Self>, node: &Arc<Node>, map_refresh: Arc<MapRefresh>) {
+        let tasks = &self.tasks;
+        let map_watcher = MapWatcher {
+            cluster: self.cluster,
+            node: self.node,
+            meta_client: Arc::clone(&self.meta_client),
+            groups: Arc::clone(&self.groups),
+            map: self.map.clone(),
+            map_refresh,
+        };
+        tasks.spawn("map watcher", map_watcher.run());
+        let reporter = Reporter {
+            cluster: self.cluster,
+            node: self.node,
+            meta_client: Arc::clone(&self.meta_client),
+            meta: Arc::clone(&self.meta),
+            groups: Arc::clone(&self.groups),
+            router: Arc::clone(&self.router),
+            disk: Arc::clone(&node.disk),
+            damage: Arc::clone(&node.damage),
+            log: Arc::clone(&self.log),
+            clocks: node.clocks.clone(),
+            metrics: Arc::clone(&node.metrics),
+            removed: node.removed.clone(),
+            settings: Arc::clone(&node.settings),
+            tls: Arc::clone(&node.tls),
+            access: Arc::clone(&node.access),
+            restorer: Arc::clone(&self.restorer),
+        };
+        tasks.spawn("reporter", reporter.run());
+        let (this, meta_client) = (|| Arc::clone(self), || Arc::clone(&self.meta_client));
+        let (meta, groups) = (Arc::clone(&self.meta), Arc::clone(&self.groups));
+        tasks.spawn(
+            "scheduler",
+            Scheduler::new(
+                meta,
+                meta_client(),
+                groups,
+                Arc::clone(&self.node_calls),
+                Arc::clone(&self.planner),
+            )
+            .run(),
+        );
+        tasks.spawn_finite("clock check", clock_check::confirm_clock(meta_client(), node.clocks.clone()));
+        tasks.spawn_finite("catch-up", this().catch_up());
+        tasks.spawn("blocked peer port", this().hand_over_while_blocked());
+        tasks.spawn("announcement", this().announce(Arc::clone(node)));
+        tasks.spawn("removed nodes", this().reject_removed_nodes(Arc::clone(node)));
+        tasks.spawn("events", this().record_events(node.config.name.clone()));
+        tasks.spawn("last run", this().store_last_run(Arc::clone(&node.folder)));
+        tasks.spawn("metrics", this().record_metrics(Arc::clone(node)));
+        let (map, throttle) = (self.router.watch_map(), Arc::clone(&self.throttle));
+        tasks.spawn("settings", settings::apply_changes(Arc::clone(node), map, throttle));
+    }
+
+    pub(super) fn start_file_tasks(&self, node: &Arc<Node>, files: Arc<dyn StateFiles>) {
+        self.tasks
+            .spawn("blob files", maintenance::collect_garbage(Arc::clone(&files), Arc::clone(&node.disk)));
+        let opener = Arc::clone(node);
+        let repair = Repair {
+            node: self.node,
+            folder: Arc::clone(&node.folder),
+            damage: Arc::clone(&node.damage),
+            disk: Arc::clone(&node.disk),
+            metrics: Arc::clone(&node.metrics),
+            groups: Arc::clone(&self.groups),
+            router: Arc::clone(&self.router),
+            meta_client: Arc::clone(&self.meta_client),
+            saver: Arc::clone(&self.saver),
+            files,
+            open_quarantined: Arc::new(move |path| opener.storage.open_quarantined_state(&opener, path)),
+            erased: Notify::new(),
+        };
+        self.tasks.spawn("repair", repair.run());
+    }
+
+    pub(super) fn start_maintenance(&self, node: &Arc<Node>) {
+        let (tasks, disk) = (&self.tasks, || Arc::clone(&node.disk));
+        let (groups, router) = (|| Arc::clone(&self.groups), || Arc::clone(&self.router));
+        tasks.spawn("restorer", Arc::clone(&self.restorer).run(self.router.watch_map()));
+        tasks.spawn("abandoned backups", Arc::clone(&self.saver).release_abandoned());
+        tasks.spawn("expiry", maintenance::expire(groups()));
+        let stores = Arc::clone(&node.stores);
+        tasks.spawn("table settings", maintenance::apply_table_settings(router(), stores, disk()));
+        tasks.spawn("index builds and item moves", rewrites::run(router()));
+        tasks.spawn("sessions", maintenance::trim_sessions(groups(), MemoryBudget::from(&*node.config)));
+        tasks.spawn("read snapshots", maintenance::release_expired_snapshots(router()));
+        let (log, buffer_bytes) =
+            (Arc::clone(&self.log), node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes));
+        tasks.spawn(
+            "quotas",
+            maintenance::compact_for_quotas(router(), Arc::clone(&log), disk(), buffer_bytes),
+        );
+        tasks.spawn("log purge", maintenance::purge_logs(groups(), log, disk(), buffer_bytes));
+        tasks.spawn("compaction", maintenance::compact_deleted(Arc::clone(self.groups.engine()), disk()));
+        tasks.spawn("disk usage", watch_disk(Arc::clone(node)));
+        let (history, disk) = (Arc::clone(&self.history), disk());
+        tasks.spawn("metrics history", async move { history.write(|| !disk.is_nearly_full()).await });
+        let (replicas, recoveries) = (groups(), self.peers.liveness().recoveries());
+        tasks.spawn("resumed replication", monitor::resume_replication(recoveries, move || replicas.all()));
+        let (peers, config) = (Arc::clone(&self.peers), &node.config);
+        tasks.spawn(
+            "pings",
+            liveness::ping_peers(peers, config.heartbeat_interval, config.election_timeout_max),
+        );
+        tasks.spawn("hibernation", monitor::run(groups()));
+        let (peers, processors) = (Arc::clone(&self.peers), usable_processors());
+        let requests = Arc::clone(&self.router.admission().pools.requests);
+        tasks.spawn("coalesced heartbeats", coalescing::run(groups(), peers, requests, processors));
+    }
+
+    /// Registers this node's addresses until the metadata leader has them, and stores the addresses
+    /// of the other nodes and the cluster version.
+    async fn announce(self: Arc<Self>, node: Arc<Node>) {
+        let mut map = self.router.watch_map();
+        let mut written = Vec::new();
+        let (mut announced, mut stored_version) = (false, 0);
+        loop {
+            if !announced {
+                announced = self.announce_once(&node).await;
+            }
+            let known = {
+                let map = map.borrow_and_update();
+                let others = map.map().nodes.values().filter(|other| other.id != self.node);
+                let others = others.filter(|other| other.state != NodeState::Removed);
+                let known = others.filter_map(|other| {
+                    let peer = map.node_details(other.id)?.addresses.peer.clone();
+                    Some(KnownNode { node: other.id.0, peer })
+                });
+                known.collect::<Vec<_>>()
+            };
+            let version = map.borrow().cluster_version();
+            if version > stored_version && store_cluster_version(&node, version) {
+                stored_version = version;
+            }
+            if !known.is_empty() && known != written {
+                let changed = node.folder.change_identity(|identity| {
+                    identity.known_nodes.clone_from(&known);
+                    // Other nodes have joined, so the cluster exists.
+                    identity.is_creating_cluster = false;
+                });
+                match changed {
+                    Ok(()) => written = known,
+                    Err(error) => tracing::warn!(%error, "cannot store the addresses of the other nodes"),
+                }
+            }
+            if announced {
+                if map.changed().await.is_err() {
+                    return;
+                }
+            } else {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+        }
+    }
+
+    /// Stores which nodes were removed from the cluster, and rejects their messages from then on.
+    async fn reject_removed_nodes(self: Arc<Self>, node: Arc<Node>) {
+        let mut map = self.router.watch_map();
+        loop {
+            let (removed, revision) = {
+                let map = map.borrow_and_update();
+                let removed = map.map().nodes.values().filter(|other| other.state == NodeState::Removed);
+                (removed.map(|other| other.id).collect::<Vec<_>>(), map.revision())
+            };
+            let rejected = self.peers.removed_nodes();
+            if removed.iter().any(|other| !rejected.contains(*other)) {
+                // After a restart, this node has no map at first.
+                let stored = node.folder.change_identity(|identity| identity.lost_nodes.extend(&removed));
+                if let Err(error) = stored {
+                    tracing::warn!(%error, "cannot store which nodes were removed from the cluster");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    continue;
+                }
+            }
+            rejected.add_from_map(removed, revision);
+            if map.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn announce_once(&self, node: &Node) -> bool {
+        let request = join::registration(node.entry(self.node), self.cluster);
+        let result = if self.meta_client.is_leader() {
+            self.admin.nodes.register(request).await
+        } else {
+            let deadline = clock::now() + Duration::from_secs(2);
+            join::register(&request, &self.meta_client.candidates(), deadline).await
+        };
+        match result {
+            Ok(response) if response.removed => {
+                node.removed.cancel();
+                true
+            }
+            Ok(response) => !response.not_leader,
+            Err(error) => {
+                tracing::debug!(
+                    why = error.message,
+                    "the metadata leader does not have this node's addresses yet"
+                );
+                false
+            }
+        }
+    }
+}
+
+/// Stores the active cluster version, so that an older release refuses to start. Returns whether it is
+/// stored. This release may itself be too old, if it was installed while the node was down.
+fn store_cluster_version(node: &Node, version: u32) -> bool {
+    let raise = |identity: &mut Identity| identity.cluster_version = identity.cluster_version.max(version);
+    let stored = node.folder.change_identity(raise);
+    if version > SUPPORTED_CLUSTER_VERSION {
+        let why = format!("the cluster needs cluster version {version}: run a newer release");
+        fatal::stop("this release is too old", &why);
+    }
+    stored.inspect_err(|error| tracing::warn!(%error, "cannot store the cluster version")).is_ok()
+}
+
+async fn watch_disk(node: Arc<Node>) {
+    let mut turn = 0_u64;
+    loop {
+        if let Err(error) = node.disk.refresh() {
+            tracing::warn!(%error, "cannot read the disk usage");
+        }
+        if turn.is_multiple_of(15) {
+            let disk = Arc::clone(&node.disk);
+            threads::blocking(move || disk.measure_usage()).await;
+        }
+        let metrics = &node.metrics;
+        metrics.disk_usage_bytes.set(node.disk.used_bytes());
+        metrics.disk_free_bytes.set(node.disk.free_bytes());
+        metrics.disk_size_bytes.set(node.disk.total_bytes());
+        metrics.disk_nearly_full.set(node.disk.is_nearly_full().into());
+        if let Ok(member) = node.member() {
+            let groups = member.groups.all();
+            for (group, why) in groups.iter().filter_map(|group| Some((group, group.failure()?))) {
+                if !node.damage.has_state_damage() {
+                    fatal::stop("a replica has failed", &format!("partition {}: {why}", group.group));
+                }
+                // Raft could not read the group's records.
+                group.applied().health().set(Health::Failed);
+            }
+            metrics.replicas.set(groups.len() as u64);
+            metrics
+                .replicas_hibernating
+                .set(groups.iter().filter(|group| group.hibernation().is_hibernating()).count() as u64);
+            metrics.leaders.set(groups.iter().filter(|group| group.is_leader()).count() as u64);
+            member.update_lag_metrics(&groups, metrics);
+            let (health, problems) = member.published_health();
+            metrics.publish_health(health);
+            metrics.publish_problems(&problems);
+            metrics.publish_newest_backup(member.meta.newest_backup_ms());
+            metrics.publish_restore_test(member.meta.restore_test_ms());
+        }
+        node.slow.report_suppressed();
+        node.access.report_repeated_refusals();
+        node.access.end_expired_logins();
+        turn += 1;
+        tokio::time::sleep(DISK_CHECK_INTERVAL).await;
+    }
+}
