@@ -49,7 +49,7 @@ pub use context::{Context, Environment, has_prefix};
 pub use error::{Error, Result};
 pub use reply::Reply;
 pub use spec::{Command, Spec};
-pub use store::{Item, Kind, Store};
+pub use store::{COPIED_BYTES_PER_WORK, Item, Kind, Store};
 
 /// The commands of all types.
 const COMMANDS: [&[Command]; 13] = [

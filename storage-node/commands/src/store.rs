@@ -4,6 +4,9 @@ use bytes::Bytes;
 
 use crate::{Error, Result};
 
+/// Copying this many bytes counts as one byte of work. It is faster than decoding a page.
+pub const COPIED_BYTES_PER_WORK: usize = 8;
+
 /// The memory of an element in a list or reply, without its contents.
 pub(crate) const ELEMENT_OVERHEAD_BYTES: usize = 64;
 

@@ -9,6 +9,9 @@ use state_machine::engine::{Changes, PinnedState, StateEngine, StateIterator, St
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
 
+/// The rate of large writes that an observed state allows.
+pub const WRITE_BYTES_PER_SECOND: u64 = 8 << 20;
+
 /// An access to the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
@@ -66,6 +69,10 @@ impl<W: Fn(Access, &MemoryState) + Send + Sync + 'static> StateEngine for Observ
 
     fn has_slow_reads(&self) -> bool {
         true
+    }
+
+    fn max_write_rate(&self) -> Option<u64> {
+        Some(WRITE_BYTES_PER_SECOND)
     }
 
     fn is_cached(&self, _key: &[u8]) -> bool {

@@ -7,11 +7,10 @@ use bytes::Bytes;
 use super::Entry;
 use crate::node::{MIN_PAGE_BYTES, Node, PAGE_BYTES};
 use crate::pages::Pages;
-use crate::{Context, Error, Result, Store};
+use crate::{COPIED_BYTES_PER_WORK, Context, Error, Result, Store};
 
 /// The work of an insertion into pages that are loaded already.
 const INSERT_WORK_BYTES: usize = 256;
-const COPIED_BYTES_PER_WORK: usize = 8;
 
 /// A tree of a collection. It is ordered either by its keys, or only by rank: then all keys are empty.
 pub struct Tree<'t, 'c> {

@@ -1,5 +1,6 @@
 //! Starts the splits, merges and moves of the plan.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,13 +61,15 @@ impl Scheduler {
             state.ended_moves().find(|record| record.stage != MoveStage::Done).map(|record| record.id);
         let may_move = self.rebalancing.may_move(&plan, failure, clock::now());
         let mut commands = rebalancing::reshapes(state, &plan);
+        let view = self.meta.view();
+        let known = LazyCell::new(|| view.reports().groups(&view.alive()));
         commands.retain(|command| match command {
             Command::StartMerge(_) => !self.merges.is_paused(),
-            Command::StartSplit(split) => super::splitting::may_start(split, &self.meta.view()),
+            Command::StartSplit(split) => super::splitting::may_start(split, &known),
             _ => true,
         });
         if self.planner.mode() == RebalanceMode::Auto && may_move {
-            let moves = rebalancing::next_moves(state, &self.meta.view().observed(), &plan);
+            let moves = rebalancing::next_moves(state, &view.observed(), &plan);
             commands.extend(moves.map(Command::StartMoves));
         }
         let any_new = !commands.is_empty();

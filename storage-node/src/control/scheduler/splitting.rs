@@ -9,6 +9,7 @@ use placement::{BucketRange, NodeId, Partition, PartitionId};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
 use proto::v1::{ChangeReplicasRequest, GroupReport, RecordSplit, Split, StartSplit};
+use state_machine::meta::reports::Groups;
 use state_machine::meta::splits::next_splits;
 use state_machine::meta::{MetaState, PendingSplit};
 use state_machine::partition::{ItemLayout, ItemOrder};
@@ -20,7 +21,11 @@ impl Scheduler {
     /// Advances the active splits, and starts new ones. Returns whether there are any.
     pub(super) async fn split(&self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
         let alive = view.alive();
-        let known = state.active_splits().next().map(|_| view.reports().groups(&alive)).unwrap_or_default();
+        let orders = next_splits(state);
+        if orders.is_empty() && state.active_splits().next().is_none() {
+            return false;
+        }
+        let known = view.reports().groups(&alive);
         let mut steps = Vec::new();
         let recovering: BTreeSet<PartitionId> =
             state.active_recoveries().map(|(partition, _)| partition.id).collect();
@@ -31,9 +36,8 @@ impl Scheduler {
         }
         let any_active = !steps.is_empty();
         let _: Vec<()> = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
-        let orders = next_splits(state);
         let any_new = !orders.is_empty();
-        for order in orders.into_iter().filter(|order| may_start(order, view)) {
+        for order in orders.into_iter().filter(|order| may_start(order, &known)) {
             self.propose(Command::StartSplit(order)).await;
         }
         any_active || any_new
@@ -108,10 +112,34 @@ impl Scheduler {
 
 /// Whether the items of a partition have moved to their buckets. A split cannot be aborted, and blocks the moves of
 /// replicas. So it must not wait for that, which can take long and needs disk space.
-pub(super) fn may_start(split: &StartSplit, view: &ClusterView) -> bool {
-    view.reports().groups(&view.alive()).group(PartitionId(split.partition)).is_none_or(is_stored_by_bucket)
+pub(super) fn may_start(split: &StartSplit, known: &Groups<'_>) -> bool {
+    known.group(PartitionId(split.partition)).is_none_or(is_stored_by_bucket)
 }
 
 fn is_stored_by_bucket(report: &GroupReport) -> bool {
     report.descriptor.is_none_or(|owned| ItemLayout(owned.layout).is(ItemOrder::ByBucket))
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::v1::ReportRequest;
+    use state_machine::meta::reports::Reports;
+    use state_machine::partition::Descriptor;
+
+    use super::*;
+    use crate::raft::tests::replica_node::descriptor;
+
+    #[test]
+    fn a_split_starts_only_while_all_items_are_in_their_buckets() {
+        let node = NodeId::default();
+        let may_start_with = |layout| {
+            let descriptor = Some(Descriptor { layout: ItemLayout(layout), ..descriptor() }.to_message());
+            let leader = GroupReport { partition: 1, is_leader: true, descriptor, ..GroupReport::default() };
+            let mut reports = Reports::starting_at(0);
+            reports.record(node, ReportRequest { groups: vec![leader], ..ReportRequest::default() }, 0);
+            may_start(&StartSplit { partition: 1, ..StartSplit::default() }, &reports.groups(&[node].into()))
+        };
+        // By bucket, moving, in a single order, moving back, and by bucket again.
+        assert_eq!([0, 1, 2, 3, 4].map(may_start_with), [true, false, false, false, true]);
+    }
 }

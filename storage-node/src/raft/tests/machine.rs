@@ -1,6 +1,8 @@
 //! The state that a crash can leave on disk.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream;
@@ -10,7 +12,9 @@ use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::v1::history_settings::Keep;
-use proto::v1::{BuildIndex, Command, CommandBatch, Configure, HistorySettings, TableSettings, command};
+use proto::v1::{
+    BuildIndex, Command, CommandBatch, Configure, HistorySettings, Reorder, TableSettings, command,
+};
 use state_machine::engine::StateView;
 use state_machine::group_state::Bootstrap;
 use state_machine::memory::MemoryState;
@@ -21,7 +25,8 @@ use super::replica_node::{GROUP, descriptor, logged_put, members};
 use crate::memory::{Pool, Purpose, UserId};
 use crate::raft::raft_state_machine::{StateMachine, meta_of};
 use crate::raft::type_config::{Entry, EntryData, LogId, Membership, SnapshotMeta};
-use crate::storage::observed::{Access, ObservedState};
+use crate::seams::clock;
+use crate::storage::observed::{Access, ObservedState, WRITE_BYTES_PER_SECOND};
 
 fn commands(index: u64, commands: Vec<command::Command>) -> Entry {
     let commands = commands.into_iter().map(|command| Command { command: Some(command) }).collect();
@@ -95,4 +100,21 @@ async fn a_watch_notices_changes_that_were_not_recorded() {
     machine.apply(stream::iter(for_a_while.map(|entry| Ok((entry, None))))).await.unwrap();
     eventually("all changes are sorted", || feed.dispatched_up_to() == 3).await;
     assert!(followed.between(1, 3).is_none(), "the watch does not notice the missing change");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_entry_with_large_changes_is_slowed_down_like_a_large_one() {
+    let engine = ObservedState::with_observer(|_, _| ());
+    let mut machine = StateMachine::load(GROUP, Bootstrap::Partition(descriptor()), engine).unwrap();
+    let mut time_of = async |entries: Vec<Entry>| {
+        let began = clock::now();
+        machine.apply(stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await.unwrap();
+        began.elapsed()
+    };
+    let value = "x".repeat(WRITE_BYTES_PER_SECOND as usize / 10).leak();
+    time_of(vec![membership(0, 1), commands(1, vec![logged_put(1, 1, "a", value)])]).await;
+    let step = command::Command::Reorder(Reorder { single_order: true, items: 10, bytes: u32::MAX });
+    let steps = |indexes: Range<u64>| indexes.map(|index| commands(index, vec![step.clone()])).collect();
+    assert!(time_of(steps(2..6)).await >= Duration::from_millis(100));
+    assert_eq!(time_of(steps(6..10)).await, Duration::ZERO, "nothing is left to move");
 }

@@ -15,7 +15,7 @@ use proto::v1::{
 use state_machine::engine::StateEngine;
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
-use state_machine::partition::{CommandResult, Descriptor};
+use state_machine::partition::{CommandResult, Descriptor, ItemOrder};
 use tokio::runtime::Handle;
 
 use super::host::{Host, entry};
@@ -491,4 +491,30 @@ async fn a_node_that_was_down_during_two_splits_receives_a_snapshot() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     world.stop().await;
+}
+
+/// With the last layout, it would write its first items there, and skip the entries that move them.
+#[tokio::test]
+async fn a_replica_that_is_rebuilt_from_its_log_begins_with_the_first_layout() {
+    let world = TestCluster::new(3).await;
+    let leader = world.leader(PARENT).await;
+    for order in [ItemOrder::Single, ItemOrder::ByBucket, ItemOrder::Single] {
+        world.write(PARENT, &format!("{order:?}"), "value").await;
+        for _ in 0..4 {
+            leader.reorder(order).await.unwrap();
+        }
+        assert!(leader.applied().descriptor().unwrap().layout.is(order));
+    }
+    let host = world.hosts.iter().find(|host| !host.groups.get(PARENT).unwrap().is_leader()).unwrap();
+    let last = leader.applied().progress().applied.map(|id| id.index);
+    eventually("the follower has applied all entries", || host.applied(PARENT) == last).await;
+
+    let groups = &host.groups;
+    let ownership = groups.stop_damaged(&[PARENT].into(), &[]).await.unwrap();
+    groups.erase_stopped(&[]).await.unwrap();
+    drop(ownership);
+    let damaged = groups.damaged()[0];
+    groups.install(&damaged, groups.copy_from_log(&damaged, &world.map()).unwrap()).await.unwrap();
+    eventually("it has applied them again", || host.applied(PARENT) == last).await;
+    assert_eq!(dump(&groups.get(PARENT).unwrap()), dump(&leader));
 }

@@ -12,7 +12,7 @@ use crate::engine::{PinnedState, StateResult, StateView};
 use crate::item::{self, StoredItem};
 use crate::keys::{self, KeyRange};
 
-/// The search for the hash of a key ends after this much work, which takes about half a second.
+/// The search for the hash of a key ends after this much work.
 const MAX_SEARCH_BYTES: usize = 512 << 20;
 /// The work of an item in that search, without its contents.
 const SEARCHED_ITEM_BYTES: usize = 256;

@@ -372,8 +372,8 @@ impl PartitionState {
 
 /// Whether anything is stored in a partition, expired items included.
 pub(super) fn holds_items(state: &dyn StateView, descriptor: &Descriptor) -> StateResult<bool> {
-    for bucket in descriptor.buckets.iter() {
-        if state.iterate(&keys::items_of(descriptor.table, bucket), false)?.current().is_some() {
+    for range in super::read::item_ranges(descriptor) {
+        if state.iterate(&range, false)?.current().is_some() {
             return Ok(true);
         }
     }

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use commands::COPIED_BYTES_PER_WORK;
 use placement::Slot;
 use placement::prefix::after_prefix;
 use proto::v1::{Failure, Limit, WatchedKey};
@@ -23,8 +24,6 @@ use crate::partition::removals::Removals;
 
 /// By how much a partition may grow while it has no space. Consumers need that to empty their queues.
 pub const GROWTH_ALLOWANCE_BYTES: usize = 1 << 20;
-/// A value is only copied, which is faster than decoding a page.
-const COPIED_BYTES_PER_WORK: usize = 8;
 /// The memory of a key in a list of keys, without its contents.
 const LISTED_KEY_BYTES: usize = 128;
 
