@@ -25,7 +25,7 @@ clients     go java node python clients
 operator    cluster kubernetes
 simulation
 faults      root ip nft
-load
+load        root
 attacks     root
 backups     root go node versitygw azurite
 s3          root go versitygw

@@ -12,7 +12,7 @@ use proto::v1::{CreateTableRequest, InitRequest, JoinRequest};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use self::control_group::ControlGroup;
+pub use self::control_group::ControlGroup;
 pub use self::tampering::DiskFault;
 use self::tampering::FaultInjection;
 use crate::network::loss::Loss;
@@ -191,7 +191,7 @@ impl Cluster {
         let faults =
             self.fault_library.clone().map(|library| FaultInjection::new(library, file)).transpose()?;
         let proxy = self.round_trip_ms.map(|ms| start_proxy(&addresses, ms, &log)).transpose()?;
-        let control_group = self.memory_limit_bytes.map(ControlGroup::create).transpose()?;
+        let control_group = self.memory_limit_bytes.map(ControlGroup::with_memory_limit).transpose()?;
         self.nodes.push(Node {
             name,
             addresses,

@@ -11,6 +11,7 @@
 //!   mixed_writes     the latency of SET beside other writes, over a slow network
 //!   scrub            what a scrub costs
 //!   split            how long writes wait while their table is split and merged
+//!   starvation       what hundreds of partitions serve with almost no processor time
 //! ```
 
 mod failover;
@@ -22,3 +23,4 @@ mod memory_limit;
 mod mixed_writes;
 mod scrub;
 mod split;
+mod starvation;

@@ -71,6 +71,15 @@ pub(super) async fn await_hibernation(cluster: &Cluster, partitions: u32) -> any
     .await
 }
 
+/// Measures how many cores these nodes use together.
+pub(super) async fn used_cores(cluster: &Cluster, nodes: &[usize], over: Duration) -> anyhow::Result<f64> {
+    let processor_time =
+        || -> anyhow::Result<Duration> { nodes.iter().map(|node| cluster.processor_time_of(*node)).sum() };
+    let before = processor_time()?;
+    tokio::time::sleep(over).await;
+    Ok(processor_time()?.saturating_sub(before).div_duration_f64(over))
+}
+
 /// What the surviving nodes use together.
 #[derive(Debug)]
 struct Usage {
@@ -80,12 +89,7 @@ struct Usage {
 
 impl Usage {
     async fn measure(cluster: &Cluster, over: Duration) -> anyhow::Result<Self> {
-        let processor_time = || -> anyhow::Result<Duration> {
-            SURVIVORS.iter().map(|node| cluster.processor_time_of(*node)).sum()
-        };
-        let before = processor_time()?;
-        tokio::time::sleep(over).await;
-        let cores = processor_time()?.saturating_sub(before).div_duration_f64(over);
+        let cores = used_cores(cluster, &SURVIVORS, over).await?;
         let memory: anyhow::Result<u64> = SURVIVORS.iter().map(|node| cluster.memory_of(*node)).sum();
         Ok(Self { cores, memory_bytes: memory? })
     }
