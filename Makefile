@@ -73,7 +73,7 @@ clients: ## Build the clients in other languages whose tools are installed
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' clients/build.sh $(ARGS)
 
 # docs/internals/testing.md describes the parts. The arguments select tests by name, for example:
-#     make test ARGS=hibernation
+#     make test ARGS=timers
 .PHONY: test
 test: ## Run the unit tests, and short scenarios with real nodes
 	@scripts/test.sh fast

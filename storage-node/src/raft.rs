@@ -3,18 +3,16 @@
 //! A [`Group`] is one replica of a group. Through it the rest of the node proposes commands, reads
 //! behind a barrier, changes the voters, transfers leadership and reads the group's status.
 //! [`groups`] creates and destroys replicas according to the partition map. [`network`] connects
-//! the replicas of a group.
+//! the replicas of a group. [`timers`] starts their heartbeats and elections.
 
 mod apply_turn;
 pub mod barrier;
 mod bucket_counters;
-pub mod coalescing;
 pub mod entry;
 pub mod feed;
 pub mod group;
 pub mod groups;
 pub mod health;
-pub mod hibernation;
 pub mod log;
 pub mod log_store;
 mod min_log_index;
@@ -22,6 +20,7 @@ pub mod network;
 pub mod proposals;
 pub mod raft_state_machine;
 pub mod signal;
+pub mod timers;
 pub mod type_config;
 pub mod waiters;
 

@@ -10220,7 +10220,7 @@ pub struct Message {
     pub id: u64,
     #[prost(
         oneof = "message::Body",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 21, 22"
     )]
     pub body: ::core::option::Option<message::Body>,
 }
@@ -10259,11 +10259,6 @@ pub mod message {
         Ping(super::Ping),
         #[prost(message, tag = "18")]
         Pong(super::Pong),
-        /// A leader asks its followers to hibernate, because the group is idle.
-        #[prost(message, tag = "19")]
-        Hibernate(super::HibernateRequest),
-        #[prost(message, tag = "20")]
-        HibernateResponse(super::HibernateResponse),
         /// A leader asks whether a replica can receive a snapshot now, before it creates the files.
         #[prost(message, tag = "21")]
         SnapshotOffer(super::SnapshotOffer),
@@ -10281,30 +10276,15 @@ pub struct Pong {
     /// Leaders of partitions with a replica on this node must reject writes that add data.
     #[prost(bool, tag = "2")]
     pub disk_nearly_full: bool,
-    /// The leaders on this node send few heartbeats. Their followers rely on these responses instead.
-    #[prost(bool, tag = "3")]
-    pub coalesces_heartbeats: bool,
+    /// How long the heartbeats of the leaders on this node wait for their turn.
+    #[prost(uint32, tag = "3")]
+    pub heartbeat_delay_ms: u32,
     /// This node gets no responses from the caller, or cannot connect to it, also through a relay.
     #[prost(bool, tag = "4")]
     pub cannot_reach_caller: bool,
     /// The timers of the node have recently run late, or it has had a backlog of requests.
     #[prost(bool, tag = "5")]
     pub is_starved: bool,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HibernateRequest {
-    /// The leader's vote, and the last entry of its log. The whole log is committed.
-    #[prost(message, optional, tag = "1")]
-    pub vote: ::core::option::Option<Vote>,
-    #[prost(message, optional, tag = "2")]
-    pub last: ::core::option::Option<LogId>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HibernateResponse {
-    /// The follower hibernates. Until it wakes up, it does not start an election while the leader's
-    /// node is alive.
-    #[prost(bool, tag = "1")]
-    pub hibernating: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffer {
@@ -10367,6 +10347,9 @@ pub struct AppendRequest {
     /// Its position in the pipeline, starting at 0.
     #[prost(uint64, tag = "6")]
     pub sequence: u64,
+    /// Only in a heartbeat: the group is idle, and the follower should expect few further ones.
+    #[prost(bool, tag = "7")]
+    pub hibernate: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
@@ -10376,6 +10359,9 @@ pub struct AppendResponse {
     /// the append.
     #[prost(uint32, tag = "7")]
     pub lease_ms: u32,
+    /// The follower has agreed to hibernate. It relies on the pings to the leader's node.
+    #[prost(bool, tag = "8")]
+    pub hibernates: bool,
     #[prost(oneof = "append_response::Outcome", tags = "2, 3, 4, 5, 6")]
     pub outcome: ::core::option::Option<append_response::Outcome>,
 }

@@ -97,8 +97,7 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
             let Some(table) = map.partition(group.group).map(|partition| partition.table) else {
                 continue;
             };
-            let is_idle =
-                group.hibernation().is_hibernating() && group.has_settings(map.settings_version(table));
+            let is_idle = group.timers().is_hibernating() && group.has_settings(map.settings_version(table));
             if is_idle || group.group == PartitionId::META || !active.lock().insert(group.group) {
                 continue;
             }

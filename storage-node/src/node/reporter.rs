@@ -93,7 +93,7 @@ impl Reporter {
         loop {
             let due = last.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
             // The role of a hibernating replica does not change.
-            let leads = self.groups.matching(|group| match !due && group.hibernation().is_hibernating() {
+            let leads = self.groups.matching(|group| match !due && group.timers().is_hibernating() {
                 true => previous.contains(&group.group),
                 false => group.is_leader(),
             });

@@ -24,16 +24,15 @@ use self::retention::{Retention, RetentionLimits};
 pub use self::start::{StartError, StartOptions};
 use super::barrier::SharedBarrier;
 use super::bucket_counters::BucketCounters;
-use super::hibernation::Hibernation;
 use super::network::endpoint::Endpoint;
 use super::network::peers::Peers;
 use super::proposals::{Proposals, ProposeError};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine, meta_of};
+use super::timers::Timers;
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig};
 use crate::memory::{Pools, Reservation};
 use crate::seams::simulation;
 
-mod heartbeats;
 mod hold;
 mod leadership;
 mod maintenance;
@@ -46,9 +45,8 @@ mod start;
 /// The handle of a running replica.
 pub type RaftHandle = openraft::Raft<TypeConfig, StateMachine>;
 
-/// A leader counts as confirmed for this multiple of its lease after the last quorum
-/// acknowledgement.
-const LEADER_CONFIRMATION_FACTOR: f64 = 1.6;
+/// A leader counts as confirmed for this part of the quorum timeout after the last quorum acknowledgement.
+const LEADER_CONFIRMATION_FACTOR: f64 = 0.8;
 
 /// The timing of heartbeats, elections and hibernation.
 #[derive(Debug, Clone, Copy)]
@@ -121,8 +119,6 @@ pub struct Group {
     saved_revision: AtomicU64,
     /// The number of reads that this replica has served.
     reads: AtomicU64,
-    /// That number at the last check of the heartbeats.
-    checked_reads: AtomicU64,
     pub operations: BucketCounters,
     /// Those of the node.
     pub pools: Pools,
@@ -133,9 +129,9 @@ pub struct Group {
     endpoint: Arc<dyn Endpoint>,
     stamp: Arc<dyn Fn() -> u64 + Send + Sync>,
     leadership: Arc<Leadership>,
-    hibernation: Arc<Hibernation>,
+    timers: Arc<Timers>,
     peers: Arc<Peers>,
-    tasks: Vec<JoinHandle<()>>,
+    proposer: JoinHandle<()>,
 }
 
 impl Group {
@@ -150,9 +146,8 @@ impl Group {
         &self.raft
     }
 
-    /// The hibernation of the replica.
-    pub fn hibernation(&self) -> &Hibernation {
-        &self.hibernation
+    pub fn timers(&self) -> &Timers {
+        &self.timers
     }
 
     /// The applied state.
@@ -227,7 +222,7 @@ impl Group {
             _ => self.group != PartitionId::META,
         };
         let answer = is_known.then(|| {
-            self.hibernation.touch();
+            self.timers.record_request();
             self.proposals.push(proposal, reservation, scripts)
         });
         async move {
@@ -260,7 +255,7 @@ impl Group {
 
     /// Waits until a read of the current state is linearizable.
     pub async fn read_barrier(&self) -> Result<(), GroupError> {
-        self.hibernation.touch();
+        self.timers.record_request();
         if self.lease_holds() {
             return Ok(());
         }
@@ -292,7 +287,7 @@ impl Group {
         &self,
         mut read: impl FnMut(&dyn StateEngine, u64, u64) -> StateResult<ReadOutcome<T>>,
     ) -> Result<T, GroupError> {
-        self.hibernation.touch();
+        self.timers.record_request();
         let mut confirmed = false;
         loop {
             let (found, is_covered) = self.try_read(&mut read)?;
@@ -319,7 +314,7 @@ impl Group {
         &self,
         mut read: impl FnMut(&dyn StateEngine, u64, u64) -> StateResult<ReadOutcome<T>>,
     ) -> Result<Option<T>, GroupError> {
-        self.hibernation.touch();
+        self.timers.record_request();
         Ok(match self.try_read(&mut read)? {
             (ReadOutcome::Read(value), true) => Some(value),
             _ => None,
@@ -340,14 +335,18 @@ impl Group {
     }
 
     /// Whether this replica keeps up with the group, except for a short delay. It must be a leader
-    /// with a valid lease, or a follower whose leader's node responds. A replica that hibernates or
-    /// coalesces heartbeats counts as connected: it stops when that changes.
+    /// whose last heartbeats have reached a quorum, or a follower whose leader's node responds. A hibernating replica
+    /// counts as connected: it wakes up when that changes.
     pub fn is_connected(&self) -> bool {
-        if self.hibernation.is_hibernating() || self.hibernation.is_coalescing() {
+        if self.timers.is_hibernating() {
             return true;
         }
         if self.is_leader() {
-            return self.lease_holds();
+            let recently = self.leadership.lease_duration + self.peers.liveness().heartbeat_delay();
+            return self.leadership.serving_term().is_some_and(|term| {
+                !self.leadership.lease.is_released(term)
+                    && self.leadership.is_acknowledged_within(recently, term)
+            });
         }
         self.leader().is_some_and(|node| self.peers.is_responsive(node))
     }
@@ -367,8 +366,8 @@ impl Group {
     /// until its replica is destroyed.
     pub fn is_confirmed_leader(&self) -> bool {
         let Some(term) = self.leading_term() else { return false };
-        let recently = self.leadership.lease_duration.mul_f64(LEADER_CONFIRMATION_FACTOR);
-        self.hibernation.is_hibernating() || self.leadership.is_acknowledged_within(recently, term)
+        let recently = self.leadership.quorum_timeout().mul_f64(LEADER_CONFIRMATION_FACTOR);
+        self.timers.is_hibernating() || self.leadership.is_acknowledged_within(recently, term)
     }
 
     /// Why the replica failed. None if it runs or was stopped.
@@ -473,13 +472,6 @@ impl Group {
         Ok(())
     }
 
-    /// Ends the backoff of the replication to nodes that did not respond.
-    pub(super) async fn resume_replication(&self) {
-        if let Err(error) = self.raft.trigger().reset_backoff([]).await {
-            tracing::debug!(partition = %self.group, %error, "replication is not resumed: the group has stopped");
-        }
-    }
-
     /// Stops the replica. Its data stays on disk.
     pub async fn stop(&self) {
         self.proposals.close();
@@ -487,7 +479,7 @@ impl Group {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(partition = %self.group, %error, "the group did not stop cleanly");
         }
-        self.tasks.iter().for_each(JoinHandle::abort);
+        self.proposer.abort();
     }
 }
 

@@ -15,13 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use placement::{NodeId, Partition, PartitionId, ReplicaId, Revision};
 use proto::v1::SnapshotProgress;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::copies::{RepairError, StateCopy};
@@ -42,8 +42,10 @@ use super::network::endpoint::{Endpoint, Replicas};
 use super::network::peers::Peers;
 use super::network::vote_guard::VoteGuard;
 use super::raft_state_machine;
+use super::timers::ticker::Ticker;
 use super::type_config::ReplicaLocation;
 use crate::admission::EntryLimits;
+use crate::config::processor_limit::usable_processors;
 use crate::memory::Pools;
 use crate::observability::metrics::Metrics;
 use crate::raft::log::Log;
@@ -132,7 +134,8 @@ pub struct Groups {
     uninitialized: Mutex<HashMap<PartitionId, Instant>>,
     /// Receives partitions that are split off, once their state is written.
     split_children: Arc<SplitChildren>,
-    split_task: Mutex<Option<JoinHandle<()>>>,
+    /// The timers, and the creation of replicas that are split off.
+    tasks: Mutex<JoinSet<()>>,
     /// Partitions with data of a backup that have no replica on this node yet.
     restores: Mutex<HashMap<PartitionId, Descriptor>>,
     /// The newest map that was applied, as far as it concerns this node.
@@ -175,7 +178,7 @@ impl Groups {
             created_from: Mutex::default(),
             uninitialized: Mutex::default(),
             split_children: Arc::new(SplitChildren::new(adopt)),
-            split_task: Mutex::default(),
+            tasks: Mutex::default(),
             restores: Mutex::default(),
             applied_map: Mutex::default(),
             in_creation: Mutex::default(),
@@ -183,10 +186,8 @@ impl Groups {
             awaits_restores: AtomicBool::new(false),
             work_available: Notify::new(),
         });
-        let (mut alive, others): (Vec<_>, Vec<_>) =
+        let (alive, others): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|record| record.state == ReplicaState::Alive);
-        // The timers of the last ones may be deferred, and these should be the same groups on all nodes.
-        alive.sort_unstable_by_key(|record| record.group);
         let orphans = groups.find_children_without_replica()?;
         groups.find_restores()?;
         groups.complete_deletions().await?;
@@ -200,8 +201,21 @@ impl Groups {
         let started: Vec<_> = starts.collect().await;
         started.into_iter().collect::<Result<Vec<()>, _>>()?;
         orphans.into_iter().for_each(|seeded| groups.split_children.create_replica(seeded));
-        *groups.split_task.lock() = Some(tokio::spawn(split::run(Arc::downgrade(&groups), to_adopt)));
+        groups.tasks.lock().spawn(split::run(Arc::downgrade(&groups), to_adopt));
+        groups.start_timers();
         Ok(groups)
+    }
+
+    fn start_timers(self: &Arc<Self>) {
+        let ticker = Ticker {
+            timing: self.parts.timing,
+            processors: if simulation::is_active() { 1.0 } else { usable_processors() },
+            liveness: Arc::clone(self.parts.peers.liveness()),
+            entries: Arc::clone(&self.parts.entries),
+            requests: Arc::clone(&self.parts.pools.requests),
+        };
+        let groups = Arc::downgrade(self);
+        self.tasks.lock().spawn(ticker.run(move |test| Some(groups.upgrade()?.matching(test))));
     }
 
     /// This node's replica of a group.
@@ -249,11 +263,6 @@ impl Groups {
     /// The other nodes.
     pub fn peers(&self) -> &Peers {
         &self.parts.peers
-    }
-
-    /// Whether groups have recently waited long to propose an entry.
-    pub fn is_overloaded(&self) -> bool {
-        self.parts.entries.slots.is_overloaded()
     }
 
     /// Creates the meta group of a new cluster, with this node as its only voter.
@@ -319,10 +328,12 @@ impl Groups {
 
     /// Initializes new groups. The first replica of a group does this at once, and the others if it
     /// does not. All use the same membership.
-    pub async fn initialize_new_groups(&self, map: &MapCache) {
-        let waiting: Vec<_> =
-            self.uninitialized.lock().iter().map(|(group, since)| (*group, *since)).collect();
-        for (id, since) in waiting {
+    ///
+    /// Each group begins with an election, so only a few are initialized at a time.
+    async fn initialize_new_groups(&self, map: &MapCache) {
+        let waiting: Vec<_> = self.uninitialized.lock().keys().copied().collect();
+        let mut due = Vec::new();
+        for id in waiting {
             let Some(group) = self.get(id) else {
                 self.uninitialized.lock().remove(&id);
                 continue;
@@ -333,24 +344,25 @@ impl Groups {
                 .iter()
                 .map(|replica| (replica.id.0, ReplicaLocation { node: replica.node }))
                 .collect();
-            if bootstrap.has_initial_state {
+            if bootstrap.has_initial_state || !voters.contains_key(&group.replica.0) || group.is_initialized()
+            {
                 self.uninitialized.lock().remove(&id);
                 continue;
             }
-            if group.hibernation().is_deferred() && !group.is_initialized() {
-                // Initializing it would start an election.
-                self.uninitialized.lock().insert(id, clock::now());
-                continue;
-            }
-            let first = bootstrap.replicas.first().is_some_and(|replica| replica.id == group.replica);
-            let is_initialized = !voters.contains_key(&group.replica.0)
-                || group.is_initialized()
-                || (first || since.elapsed() > FIRST_REPLICA_TIMEOUT)
-                    && group.initialize(voters).await.is_ok();
-            if is_initialized {
-                self.uninitialized.lock().remove(&id);
+            let is_first = bootstrap.replicas.first().is_some_and(|replica| replica.id == group.replica);
+            let is_overdue = |since: &Instant| since.elapsed() > FIRST_REPLICA_TIMEOUT;
+            if is_first || self.uninitialized.lock().get(&id).is_some_and(is_overdue) {
+                due.push((is_first, group, voters));
             }
         }
+        // The other nodes may still be busy with the groups in which they are first.
+        due.sort_by_key(|(is_first, group, _)| (!is_first, group.group));
+        let elections = due.into_iter().take(MAX_CONCURRENT_STARTS).map(|(_, group, voters)| async move {
+            if group.initialize(voters).await.is_ok() {
+                self.uninitialized.lock().remove(&group.group);
+            }
+        });
+        join_all(elections).await;
     }
 
     /// Whether the same map must be applied again: a group waits to be initialized, or a replica to be
@@ -473,9 +485,6 @@ impl Groups {
             ownership: Arc::clone(&self.ownership),
         })
         .await?;
-        let awake =
-            self.running.read().values().filter(|group| !group.hibernation().is_hibernating()).count();
-        started.hibernation().defer_if_busy(awake);
         self.created_from.lock().insert(replica, made.revision);
         if group != PartitionId::META {
             self.uninitialized.lock().insert(group, clock::now());
@@ -660,17 +669,14 @@ impl Groups {
     /// The other nodes that do not respond.
     fn unreachable(&self) -> Vec<NodeId> {
         let (peers, within) = (&self.parts.peers, self.parts.timing.election_timeout_max);
-        let silent = |node: &NodeId| peers.liveness().alive(*node, within).is_none();
+        let silent = |node: &NodeId| !peers.liveness().is_alive(*node, within);
         peers.known().iter().map(|peer| peer.node()).filter(silent).collect()
     }
 
     /// Stops all replicas. Their data stays on disk.
     pub async fn stop(&self) {
-        let adopter = self.split_task.lock().take();
-        if let Some(adopter) = adopter {
-            adopter.abort();
-            let _ = adopter.await;
-        }
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
         let groups: Vec<_> = self.running.write().drain().map(|(_, group)| group).collect();
         stream::iter(groups)
             .for_each_concurrent(MAX_CONCURRENT_STARTS, |group| async move {

@@ -25,6 +25,7 @@ pub mod connection;
 pub mod counters;
 pub mod endpoint;
 pub mod forward;
+pub mod heartbeats;
 pub mod inbound;
 mod large_appends;
 pub mod leader_lease;

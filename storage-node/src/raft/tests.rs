@@ -5,9 +5,7 @@
 
 mod access;
 mod catching_up;
-mod coalescing;
 mod crash;
-mod hibernation;
 mod holding;
 pub(crate) mod host;
 mod lifecycle;
@@ -21,6 +19,7 @@ mod splitting;
 mod stale;
 mod start;
 mod suite;
+mod timers;
 mod writes;
 
 use std::time::Duration;

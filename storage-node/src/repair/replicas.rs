@@ -140,7 +140,12 @@ impl Repair {
         }
         let began = *incident.began.get_or_insert_with(clock::now);
         // A follower that hibernates would not notice that its leader stops.
-        suspects.iter().filter(|group| group.is_leader()).for_each(|group| group.hibernation().touch());
+        let leaders = suspects.iter().filter(|group| group.is_leader());
+        let _ = tokio::time::timeout(
+            LEADER_TRANSFER_TIMEOUT,
+            futures::future::join_all(leaders.map(|group| group.timers().wake())),
+        )
+        .await;
         let is_suspect = |group: &Group| health_of(group) != Health::Healthy;
         let (enabled, excluded) = (files.is_empty(), HashSet::new());
         let (_, stopped) = tokio::join!(

@@ -97,6 +97,7 @@ pub fn begin(
     deadline: Instant,
 ) -> PendingResult {
     if (kind.is_write() || matches!(kind, OperationKind::Execute(_))) && !group.is_leader() {
+        group.timers().record_request();
         return std::future::ready(Err(LocalError::NotLeader(group.leader()))).boxed();
     }
     match kind {

@@ -133,6 +133,6 @@ pub(super) fn network() -> Option<Network> {
 }
 
 /// Whether this thread belongs to a simulation.
-pub(super) fn is_active() -> bool {
+pub(crate) fn is_active() -> bool {
     network().is_some()
 }

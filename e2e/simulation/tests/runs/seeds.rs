@@ -24,12 +24,12 @@ fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_all_protocols
         "--runs",
         "40",
         "--log",
-        "storage_node::raft::hibernation=trace,simulation::world=debug,simulation::clients=debug",
+        "storage_node::raft::timers=trace,simulation::world=debug,simulation::clients=debug",
     ])?;
     let pipelining =
         log.lines().filter(|line| line.contains("were pipelined") && !line.contains(" 0 entries"));
     ensure!(pipelining.count() >= 10, "too few seeds had several entries in flight");
-    let is_incomplete = |line: &str| line.contains("unresponsive: [") && !line.contains("unresponsive: []");
+    let is_incomplete = |line: &str| line.contains("the group hibernates") && line.contains("unresponsive=1");
     ensure!(log.lines().any(is_incomplete), "no group hibernated while a node did not respond");
     let ways = ["alone", "in a transaction", "in a script", "by blocking"];
     let takes = ways.into_iter().flat_map(|way| [format!("popped {way}"), format!("moved {way}")]);

@@ -8,7 +8,6 @@ use tokio::sync::Notify;
 
 use super::Member;
 use crate::config::MemoryBudget;
-use crate::config::processor_limit::usable_processors;
 use crate::control::SUPPORTED_CLUSTER_VERSION;
 use crate::control::clock_check;
 use crate::control::identity::{Identity, KnownNode};
@@ -18,9 +17,7 @@ use crate::control::scheduler::Scheduler;
 use crate::node::Node;
 use crate::node::reporter::Reporter;
 use crate::node::{maintenance, rewrites, settings};
-use crate::raft::coalescing;
 use crate::raft::health::Health;
-use crate::raft::hibernation::monitor;
 use crate::raft::network::liveness;
 use crate::repair::replicas::Repair;
 use crate::router::MapRefresh;
@@ -128,17 +125,11 @@ impl Member {
         tasks.spawn("disk usage", watch_disk(Arc::clone(node)));
         let (history, disk) = (Arc::clone(&self.history), disk());
         tasks.spawn("metrics history", async move { history.write(|| !disk.is_nearly_full()).await });
-        let (replicas, recoveries) = (groups(), self.peers.liveness().recoveries());
-        tasks.spawn("resumed replication", monitor::resume_replication(recoveries, move || replicas.all()));
         let (peers, config) = (Arc::clone(&self.peers), &node.config);
         tasks.spawn(
             "pings",
             liveness::ping_peers(peers, config.heartbeat_interval, config.election_timeout_max),
         );
-        tasks.spawn("hibernation", monitor::run(groups()));
-        let (peers, processors) = (Arc::clone(&self.peers), usable_processors());
-        let requests = Arc::clone(&self.router.admission().pools.requests);
-        tasks.spawn("coalesced heartbeats", coalescing::run(groups(), peers, requests, processors));
     }
 
     /// Registers this node's addresses until the metadata leader has them, and stores the addresses
@@ -276,7 +267,7 @@ async fn watch_disk(node: Arc<Node>) {
             metrics.replicas.set(groups.len() as u64);
             metrics
                 .replicas_hibernating
-                .set(groups.iter().filter(|group| group.hibernation().is_hibernating()).count() as u64);
+                .set(groups.iter().filter(|group| group.timers().is_hibernating()).count() as u64);
             metrics.leaders.set(groups.iter().filter(|group| group.is_leader()).count() as u64);
             member.update_lag_metrics(&groups, metrics);
             let (health, problems) = member.published_health();

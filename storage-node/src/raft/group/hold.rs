@@ -32,7 +32,7 @@ impl Group {
     /// confirmed as the leader. New commands wait in the queue. Fails if this takes more than half of
     /// the time: the rest is for pinning the state. A second hold replaces the first.
     pub async fn hold_writes(&self, until: Instant) -> Result<WriteHold, GroupError> {
-        self.hibernation.touch();
+        self.timers.record_request();
         let queue = self.proposals.hold(until);
         let now = clock::now();
         let deadline = now + until.saturating_duration_since(now) / 2;

@@ -10,14 +10,15 @@ use placement::ReplicaId;
 use tokio::time::Instant;
 
 use super::{GroupError, RaftHandle};
-use crate::raft::network::leader_lease::LeaderLease;
+use crate::raft::network::leader_lease::{LeaderLease, is_quorum};
+use crate::raft::network::liveness::{Liveness, STARVED_TIMEOUT};
 use crate::raft::raft_state_machine::AppliedState;
 use crate::raft::type_config::TypeConfig;
 use crate::seams::clock;
 
 /// A request waits for a quorum for this many times the lease.
 const QUORUM_TIMEOUT_FACTOR: u32 = 2;
-/// A heartbeat is triggered again after this time. Raft skips it if a recent message was acknowledged.
+/// A heartbeat is triggered again after this time. Each follower has at most one in flight.
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state that decides about reads at the leader.
@@ -29,6 +30,7 @@ pub(super) struct Leadership {
     pub(super) lease: Arc<LeaderLease>,
     /// The time for which this replica votes for no other leader after an acknowledgement.
     pub(super) lease_duration: Duration,
+    pub(super) liveness: Arc<Liveness>,
 }
 
 impl Leadership {
@@ -76,24 +78,45 @@ impl Leadership {
             .then_some(term)
     }
 
-    /// Sends heartbeats after a pause, until a quarter of Raft's own lease is left. Raft rejects writes without it.
+    /// How long a request waits for a quorum. It is longer while a lack of processor time can explain the delay.
+    pub(super) fn quorum_timeout(&self) -> Duration {
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let is_slow = membership.nodes().any(|(_, place)| self.liveness.is_slow(place.node));
+        let timeout = self.lease_duration * QUORUM_TIMEOUT_FACTOR;
+        if is_slow { timeout.max(STARVED_TIMEOUT) } else { timeout }
+    }
+
+    /// Sends heartbeats until a quarter of Raft's own lease is left. Raft rejects writes without it.
     pub(super) async fn renew_lease(&self) {
-        let now = TypeConfig::now();
+        let began = TypeConfig::now();
         let is_renewed = |metrics: &RaftMetrics<TypeConfig>| {
             metrics
                 .last_quorum_acked
-                .is_some_and(|sent| sent.into_inner() + self.lease_duration * 3 / 4 >= now)
+                .is_some_and(|sent| sent.into_inner() + self.lease_duration * 3 / 4 >= TypeConfig::now())
                 || metrics.state != ServerState::Leader
+                || self.lease.is_released(metrics.current_term)
                 || metrics.membership_config.voter_ids().all(|voter| voter == self.replica.0)
         };
         while !is_renewed(&self.raft.metrics().borrow_watched())
-            && TypeConfig::now() < now + self.lease_duration * QUORUM_TIMEOUT_FACTOR
+            && self.does_quorum_respond()
+            && TypeConfig::now() < began + self.quorum_timeout()
         {
             if self.raft.trigger().heartbeat().await.is_err() {
                 return;
             }
             let _ = self.raft.wait(Some(HEARTBEAT_RETRY_DELAY)).metrics(is_renewed, "a renewed lease").await;
         }
+    }
+
+    /// Whether the nodes of a quorum respond to pings.
+    fn does_quorum_respond(&self) -> bool {
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let timeout = self.lease_duration * QUORUM_TIMEOUT_FACTOR;
+        is_quorum(membership.membership(), |voter| {
+            membership
+                .get_node(&voter)
+                .is_some_and(|place| !self.liveness.is_unresponsive(place.node, timeout))
+        })
     }
 
     fn not_leader_error(&self) -> GroupError {
@@ -112,7 +135,7 @@ impl Leadership {
 /// sent after this call.
 pub(super) async fn confirm(leadership: Arc<Leadership>) -> Result<(), GroupError> {
     let since = clock::now();
-    let deadline = since + leadership.lease_duration * QUORUM_TIMEOUT_FACTOR;
+    let deadline = since + leadership.quorum_timeout();
     let mut next_heartbeat = since;
     loop {
         let acknowledgement = leadership.lease.next_acknowledgement();

@@ -180,7 +180,7 @@ impl Group {
             self.purge_log_before_reshaping().await?;
         }
         self.configure(settings).await?;
-        match self.hibernation.is_hibernating() {
+        match self.timers.is_hibernating() {
             true => Ok(()),
             false => self.trim_history(max_unsaved_bytes).await,
         }

@@ -61,7 +61,7 @@ impl Group {
         retain: bool,
         expected_membership: Option<LogId>,
     ) -> Result<(), GroupError> {
-        self.hibernation.touch();
+        self.timers.record_request();
         self.leadership.renew_lease().await;
         let still = expected_membership
             .map(|id| Precondition::LastMembershipLogId { last_membership_log_id: Some(id) });
@@ -81,8 +81,7 @@ impl Group {
             return Err(GroupError::Rejected(MEMBERSHIP_CHANGED));
         }
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| GroupError::Unavailable)?;
-        // If the transfer fails, this replica needs its timer to start an election.
-        self.hibernation.touch();
+        self.timers.record_request();
         Ok(())
     }
 

@@ -19,8 +19,6 @@ use crate::raft::barrier::SharedBarrier;
 use crate::raft::bucket_counters::BucketCounters;
 use crate::raft::groups::{Ownership, SplitChildren};
 use crate::raft::health::Health;
-use crate::raft::hibernation::Hibernation;
-use crate::raft::hibernation::endpoint::HibernationEndpoint;
 use crate::raft::log_store::LogStore;
 use crate::raft::min_log_index::MinLogIndex;
 use crate::raft::network::peers::Peers;
@@ -28,6 +26,8 @@ use crate::raft::network::raft_endpoint::RaftEndpoint;
 use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::proposals::{Evaluation, Proposals, Proposer};
 use crate::raft::raft_state_machine::StateMachine;
+use crate::raft::timers::endpoint::TimersEndpoint;
+use crate::raft::timers::{self, Timers};
 use crate::raft::type_config::log_id_of;
 
 /// The configuration and dependencies of a replica.
@@ -81,10 +81,9 @@ fn config(group: PartitionId, timing: Timing) -> Config {
         heartbeat_interval: ms(timing.heartbeat_interval),
         election_timeout_min: ms(timing.election_timeout_min),
         election_timeout_max: ms(timing.election_timeout_max),
-        // A successful append replaces a heartbeat, if the next one comes before the election
-        // timeout.
-        heartbeat_min_interval: (timing.heartbeat_interval * 2 < timing.election_timeout_min)
-            .then(|| ms(timing.heartbeat_interval)),
+        // `Timers` starts all heartbeats and elections.
+        enable_tick: false,
+        enable_elect: false,
         // Otherwise a restarted leader starts an election at once, without Pre-Vote and vote guard.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
@@ -138,6 +137,7 @@ impl Group {
             peers.factory(group, replica, Box::new(move || applied_state.progress().applied.map(log_id_of)));
         network.set_log(log.clone());
         let lease = network.lease();
+        let heartbeats = network.heartbeats();
         let raft =
             RaftHandle::build(replica.0, Arc::new(config), network, log, machine).await.map_err(|error| {
                 match applied.health().get() {
@@ -151,37 +151,32 @@ impl Group {
         started.store(true, Ordering::Release);
         let guard = Arc::new(guard);
         let proposals = Arc::new(Proposals::default());
-        // Must come before `run`: a running replica may start an election at once.
-        let hibernation = Hibernation::new(
+        let timers = Arc::new(Timers::new(timers::Parts {
             group,
             replica,
-            raft.clone(),
-            Arc::clone(&guard),
-            Arc::clone(&lease),
-            Arc::clone(&peers),
+            raft: raft.clone(),
+            guard: Arc::clone(&guard),
+            lease: Arc::clone(&lease),
+            heartbeats,
+            peers: Arc::clone(&peers),
             timing,
-        );
-        let hibernation = Arc::new(hibernation);
+        }));
         raft.run();
-        let allow_elections = Arc::clone(&hibernation).allow_elections_after_guard();
         let endpoint = RaftEndpoint::new(raft.clone(), guard);
         let min_index = MinLogIndex::new(group, Arc::clone(&engine), Arc::clone(&applied));
-        let endpoint = Arc::new(HibernationEndpoint::new(endpoint, min_index, Arc::clone(&hibernation)));
+        let endpoint = Arc::new(TimersEndpoint::new(endpoint, min_index, Arc::clone(&timers)));
         let leadership = Arc::new(Leadership {
             replica,
             raft: raft.clone(),
             applied: Arc::clone(&applied),
             lease,
             lease_duration: timing.election_timeout_max,
+            liveness: Arc::clone(peers.liveness()),
         });
-        let (woken, leader) = (Arc::clone(&hibernation), Arc::clone(&leadership));
+        let leader = Arc::clone(&leadership);
         let ready = move || {
-            let paused_leader = woken.take_has_paused().then(|| Arc::clone(&leader));
-            async {
-                if let Some(leader) = paused_leader {
-                    leader.renew_lease().await;
-                }
-            }
+            let leader = Arc::clone(&leader);
+            async move { leader.renew_lease().await }
         };
         let proposer = Proposer {
             proposals: Arc::clone(&proposals),
@@ -194,7 +189,7 @@ impl Group {
             metrics,
         };
         let evaluation = Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone());
-        let tasks = vec![tokio::spawn(allow_elections), tokio::spawn(proposer.run(evaluation, ready))];
+        let proposer = tokio::spawn(proposer.run(evaluation, ready));
         Ok(Arc::new(Self {
             group,
             replica,
@@ -205,7 +200,6 @@ impl Group {
             proposed_settings_version: AtomicU64::new(0),
             saved_revision: AtomicU64::new(0),
             reads: AtomicU64::new(0),
-            checked_reads: AtomicU64::new(0),
             operations: BucketCounters::default(),
             flushed,
             retention: Mutex::default(),
@@ -214,10 +208,10 @@ impl Group {
             endpoint,
             stamp,
             leadership,
-            hibernation,
+            timers,
             peers,
             pools,
-            tasks,
+            proposer,
         }))
     }
 }

@@ -9,7 +9,7 @@ use openraft::raft::{
 };
 
 use super::snapshot_files::SnapshotFiles;
-use crate::raft::type_config::{LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::raft::type_config::{SnapshotMeta, TypeConfig, Vote};
 
 /// The replicas of this node.
 pub trait Replicas: Send + Sync + 'static {
@@ -56,9 +56,9 @@ pub trait Endpoint: Send + Sync + 'static {
         files: SnapshotFiles,
     ) -> Result<Vote, String>;
 
-    /// Processes a request to hibernate. `last` is the end of the leader's log. Returns whether it
-    /// does. The default is for replicas that cannot hibernate.
-    async fn hibernate(&self, _vote: Vote, _last: LogId) -> Result<bool, String> {
-        Ok(false)
+    /// Starts or ends hibernation after a successful heartbeat. Returns whether the replica hibernates. The default is
+    /// for replicas that cannot.
+    fn set_hibernation(&self, _leader: Vote, _hibernate: bool) -> bool {
+        false
     }
 }

@@ -17,8 +17,8 @@ use prost::Message as _;
 use proto::v1::error_detail::Detail;
 use proto::v1::message::Body;
 use proto::v1::{
-    AppendRequest, AppendResponse, Failure, ForwardResponse, Hello, HibernateResponse, Message, Operation,
-    Reason, Rejected, SnapshotChunk, SnapshotOffer, SnapshotOfferResponse, SnapshotResponse, WrongCluster,
+    AppendRequest, AppendResponse, Failure, ForwardResponse, Hello, Message, Operation, Reason, Rejected,
+    SnapshotChunk, SnapshotOffer, SnapshotOfferResponse, SnapshotResponse, WrongCluster,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -450,9 +450,13 @@ async fn process_request(endpoint: &dyn Endpoint, route: Route, body: Body) -> R
     let text = |error: wire::BadMessage| error.to_string();
     Ok(match body {
         Body::Append(append) => {
+            let hibernate = append.hibernate;
             let append = wire::decode_append(append).map_err(text)?;
-            check_sender(&append.vote, route)?;
-            Body::AppendResponse(wire::encode_append_result(0, endpoint.append(append).await))
+            let leader = append.vote;
+            check_sender(&leader, route)?;
+            let result = endpoint.append(append).await;
+            let hibernates = matches!(result, Ok(Ok(_))) && endpoint.set_hibernation(leader, hibernate);
+            Body::AppendResponse(AppendResponse { hibernates, ..wire::encode_append_result(0, result) })
         }
         Body::Vote(request) => {
             let request = wire::decode_vote_request(request).map_err(text)?;
@@ -468,13 +472,6 @@ async fn process_request(endpoint: &dyn Endpoint, route: Route, body: Body) -> R
             let request = wire::decode_transfer(request).map_err(text)?;
             check_sender(request.from_leader(), route)?;
             Body::TransferResponse(wire::encode_transfer_result(&endpoint.transfer_leader(request).await?))
-        }
-        Body::Hibernate(request) => {
-            let vote = wire::decode_vote(request.vote).map_err(text)?;
-            let last = request.last.ok_or("the hibernation request has no last log id")?;
-            check_sender(&vote, route)?;
-            let hibernating = endpoint.hibernate(vote, wire::decode_log_id(last)).await?;
-            Body::HibernateResponse(HibernateResponse { hibernating })
         }
         _ => return Err("the message is not a request".to_owned()),
     })

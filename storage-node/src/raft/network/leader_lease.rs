@@ -134,12 +134,12 @@ impl LeaderLease {
 
     fn quorum(&self, own: u64, membership: &Membership, holds: impl Fn(&Acknowledgement) -> bool) -> bool {
         let acknowledgements = self.acknowledgements.lock();
-        let follows = |replica: &u64| *replica == own || acknowledgements.get(replica).is_some_and(&holds);
-        let configs = membership.get_joint_config();
-        !configs.is_empty()
-            && configs
-                .iter()
-                .all(|voters| voters.iter().filter(|voter| follows(voter)).count() > voters.len() / 2)
+        is_quorum(membership, |voter| voter == own || acknowledgements.get(&voter).is_some_and(&holds))
+    }
+
+    /// When the last message of this term was sent that a replica has acknowledged.
+    pub fn last_acknowledged(&self, replica: u64, term: u64) -> Option<Instant> {
+        self.acknowledgements.lock().get(&replica).filter(|known| known.term == term).map(|known| known.sent)
     }
 
     /// Ends the lease of a term, because leadership is about to be transferred. The followers are
@@ -157,6 +157,13 @@ impl LeaderLease {
     pub fn next_acknowledgement(&self) -> tokio::sync::futures::Notified<'_> {
         self.acknowledged.notified()
     }
+}
+
+/// Whether a majority of the voters passes a test, in each configuration.
+pub fn is_quorum(membership: &Membership, test: impl Fn(u64) -> bool) -> bool {
+    let configs = membership.get_joint_config();
+    !configs.is_empty()
+        && configs.iter().all(|voters| voters.iter().filter(|voter| test(**voter)).count() > voters.len() / 2)
 }
 
 #[cfg(test)]

@@ -2,16 +2,15 @@
 //! the number of groups that it shares with this node. The response also says whether its disk is
 //! nearly full.
 //!
-//! A hibernating group sends no heartbeats, so its followers rely on these pings. The leader keeps
-//! its role as long as its node responds, with the same process as when the group started to
-//! hibernate. Followers also rely on them while a node coalesces its heartbeats.
+//! Followers rely on these pings while their leader hibernates, or its heartbeats wait for their turn: see
+//! `raft::timers`.
 //!
 //! A node that lacks processor time responds late, and sees responses late. Another leader would not help, so
 //! pings to and from such a node have a longer timeout. A process that has ended still fails them at once.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -32,22 +31,36 @@ pub const STARVED_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node counts as starved for this long after the last sign of it.
 const STARVED_TIME: Duration = Duration::from_secs(20);
 
-/// Identifies a process of another node. It changes with each restart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Process(u64);
+/// What the pings say about a node that has not failed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Contact {
+    /// When its current process first responded. None before the first ping.
+    pub process_since: Option<Instant>,
+    /// Whether its messages may be late, because it or this node is starved.
+    pub is_slow: bool,
+    /// How long the heartbeats of its leaders wait for their turn.
+    pub heartbeat_delay: Duration,
+}
+
+impl Contact {
+    /// Whether its current process has already run at this time.
+    pub fn covers(&self, time: Instant) -> bool {
+        self.process_since.is_some_and(|since| since <= time)
+    }
+}
 
 /// The last responses of the other nodes.
 #[derive(Debug)]
 pub struct Liveness {
     process: u64,
-    coalesces_heartbeats: AtomicBool,
+    heartbeat_delay_ms: AtomicU32,
     starved_until: Mutex<Option<Instant>>,
-    nodes: Mutex<HashMap<NodeId, NodeLiveness>>,
+    nodes: Mutex<BTreeMap<NodeId, NodeLiveness>>,
     /// The number of nodes whose disk is nearly full. It is read before each write and is usually
     /// 0.
     nearly_full: AtomicUsize,
-    /// Notified when a node responds again after a failed ping.
-    recoveries: watch::Sender<()>,
+    /// How often a node has responded again after a failed ping.
+    recoveries: watch::Sender<u64>,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
@@ -64,17 +77,24 @@ struct NodeLiveness {
     cannot_reach_this_node: bool,
     /// Whether it lacks processor time, by the same response.
     is_starved: bool,
-    /// Since when its process is known to coalesce heartbeats.
-    coalescing_since: Option<Instant>,
+    /// By its last response.
+    heartbeat_delay: Duration,
+    process_since: Option<Instant>,
     /// The durations of the last pings, the newest first.
     round_trips: [Option<Duration>; ROUND_TRIP_SAMPLES],
+}
+
+impl NodeLiveness {
+    fn is_unresponsive(&self, silent_for: Duration) -> bool {
+        self.ping_failed && self.last_response.is_none_or(|(at, _)| at.elapsed() > silent_for)
+    }
 }
 
 impl Default for Liveness {
     fn default() -> Self {
         Self {
             process: runtime::random_u64(),
-            coalesces_heartbeats: AtomicBool::new(false),
+            heartbeat_delay_ms: AtomicU32::new(0),
             starved_until: Mutex::default(),
             nodes: Mutex::default(),
             nearly_full: AtomicUsize::new(0),
@@ -86,11 +106,10 @@ impl Default for Liveness {
 impl Liveness {
     /// The response of this process to a ping.
     pub fn pong(&self, disk_nearly_full: bool, cannot_reach_caller: bool) -> Pong {
-        let coalesces_heartbeats = self.coalesces_heartbeats.load(Ordering::Relaxed);
         Pong {
             process: self.process,
             disk_nearly_full,
-            coalesces_heartbeats,
+            heartbeat_delay_ms: self.heartbeat_delay_ms.load(Ordering::Relaxed),
             cannot_reach_caller,
             is_starved: self.is_starved(),
         }
@@ -107,20 +126,38 @@ impl Liveness {
 
     /// Whether a node responds, but its messages may be late because it or this node is starved.
     pub fn is_slow(&self, node: NodeId) -> bool {
-        let seen = self.nodes.lock().get(&node).copied().unwrap_or_default();
-        seen.last_response.is_some() && !seen.ping_failed && (seen.is_starved || self.is_starved())
+        self.contact(node, Duration::ZERO).is_some_and(|contact| contact.is_slow)
     }
 
-    /// Tells the other nodes whether this one coalesces its heartbeats.
-    pub fn announce_coalescing(&self, coalesces: bool) {
-        self.coalesces_heartbeats.store(coalesces, Ordering::Relaxed);
+    /// None if the node is unresponsive for longer than this.
+    pub fn contact(&self, node: NodeId, silent_for: Duration) -> Option<Contact> {
+        let nodes = self.nodes.lock();
+        let Some(seen) = nodes.get(&node) else { return Some(Contact::default()) };
+        (!seen.is_unresponsive(silent_for)).then(|| Contact {
+            process_since: seen.process_since,
+            is_slow: seen.last_response.is_some()
+                && !seen.ping_failed
+                && (seen.is_starved || self.is_starved()),
+            heartbeat_delay: seen.heartbeat_delay,
+        })
     }
 
-    /// Since when the process of a node is known to coalesce heartbeats. None if it does not, or is unresponsive
-    /// for longer than this.
-    pub fn coalescing_since(&self, node: NodeId, silent_for: Duration) -> Option<Instant> {
-        let since = self.nodes.lock().get(&node)?.coalescing_since;
-        since.filter(|_| !self.is_unresponsive(node, silent_for))
+    /// The nodes that are not unresponsive for longer than this, and since when their processes are known. The list
+    /// changes with each failure, recovery or restart.
+    pub fn processes(&self, silent_for: Duration) -> Vec<(NodeId, Option<Instant>)> {
+        let nodes = self.nodes.lock();
+        let responsive = nodes.iter().filter(|(_, seen)| !seen.is_unresponsive(silent_for));
+        responsive.map(|(node, seen)| (*node, seen.process_since)).collect()
+    }
+
+    /// Tells the other nodes how long the heartbeats of this one wait for their turn.
+    pub fn announce_heartbeat_delay(&self, delay: Duration) {
+        self.heartbeat_delay_ms
+            .store(u32::try_from(delay.as_millis()).unwrap_or(u32::MAX), Ordering::Relaxed);
+    }
+
+    pub fn heartbeat_delay(&self) -> Duration {
+        Duration::from_millis(self.heartbeat_delay_ms.load(Ordering::Relaxed).into())
     }
 
     /// Finds a node whose disk is nearly full. Nodes that do not respond are ignored.
@@ -133,12 +170,10 @@ impl Liveness {
         nodes.into_iter().find(|node| seen.get(node).is_some_and(|seen| seen.disk_nearly_full))
     }
 
-    /// The process of a node, if it has responded within this time and its latest ping has not
-    /// failed.
-    pub fn alive(&self, node: NodeId, within: Duration) -> Option<Process> {
-        let seen = self.nodes.lock().get(&node).copied()?;
-        let (at, process) = seen.last_response?;
-        (!seen.ping_failed && at.elapsed() <= within).then_some(Process(process))
+    /// Whether a node has responded within this time, and its latest ping has not failed.
+    pub fn is_alive(&self, node: NodeId, within: Duration) -> bool {
+        let seen = self.nodes.lock().get(&node).copied().unwrap_or_default();
+        !seen.ping_failed && seen.last_response.is_some_and(|(at, _)| at.elapsed() <= within)
     }
 
     /// The time that the network needs for a request and its response. None if the node does not respond.
@@ -160,18 +195,9 @@ impl Liveness {
         Some(at.elapsed())
     }
 
-    /// Whether a process was replaced by another one, or its node is unresponsive for longer than this.
-    /// Without a failed ping, this node may have been too busy to send one.
-    pub fn is_gone(&self, node: NodeId, process: Process, silent_for: Duration) -> bool {
-        let seen = self.nodes.lock().get(&node).copied().unwrap_or_default();
-        seen.last_response
-            .is_none_or(|(at, by)| by != process.0 || seen.ping_failed && at.elapsed() > silent_for)
-    }
-
     /// Whether the latest ping of a node has failed, and it has not responded for longer than this.
     pub fn is_unresponsive(&self, node: NodeId, silent_for: Duration) -> bool {
-        let seen = self.nodes.lock().get(&node).copied().unwrap_or_default();
-        seen.ping_failed && seen.last_response.is_none_or(|(at, _)| at.elapsed() > silent_for)
+        self.nodes.lock().get(&node).is_some_and(|seen| seen.is_unresponsive(silent_for))
     }
 
     /// Whether a node says that it cannot reach this one.
@@ -179,14 +205,14 @@ impl Liveness {
         self.nodes.lock().get(&node).is_some_and(|seen| seen.cannot_reach_this_node)
     }
 
-    /// Notifies whenever a node responds again after a failed ping.
-    pub fn recoveries(&self) -> watch::Receiver<()> {
-        self.recoveries.subscribe()
+    /// How often a node has responded again after a failed ping.
+    pub fn recoveries(&self) -> u64 {
+        *self.recoveries.borrow()
     }
 
     /// Waits until a node responds, if its latest ping has failed.
     pub async fn wait_until_responsive(&self, node: NodeId) {
-        let mut recoveries = self.recoveries();
+        let mut recoveries = self.recoveries.subscribe();
         while self.is_unresponsive(node, Duration::ZERO) {
             if recoveries.changed().await.is_err() {
                 return;
@@ -233,9 +259,10 @@ impl Liveness {
         seen.cannot_reach_this_node = answer.is_some_and(|pong| pong.cannot_reach_caller);
         seen.is_starved = answer.is_some_and(|pong| pong.is_starved);
         if let Some(pong) = answer {
-            let is_same = seen.last_response.is_some_and(|(_, process)| process == pong.process);
-            let since = seen.coalescing_since.filter(|_| is_same).unwrap_or_else(clock::now);
-            seen.coalescing_since = pong.coalesces_heartbeats.then_some(since);
+            if seen.last_response.is_none_or(|(_, process)| process != pong.process) {
+                seen.process_since = Some(clock::now());
+            }
+            seen.heartbeat_delay = Duration::from_millis(pong.heartbeat_delay_ms.into());
             seen.last_response = Some((sent, pong.process));
             seen.round_trips.rotate_right(1);
             seen.round_trips[0] = Some(sent.elapsed());
@@ -248,7 +275,7 @@ impl Liveness {
             tracing::info!(%node, waited_ms, "a node does not respond to a ping");
         }
         if had_failed && answer.is_some() {
-            self.recoveries.send_replace(());
+            self.recoveries.send_modify(|count| *count += 1);
         }
     }
 
@@ -258,7 +285,7 @@ impl Liveness {
         self.count_nearly_full(&all);
     }
 
-    fn count_nearly_full(&self, all: &HashMap<NodeId, NodeLiveness>) {
+    fn count_nearly_full(&self, all: &BTreeMap<NodeId, NodeLiveness>) {
         let count = all.values().filter(|seen| seen.disk_nearly_full).count();
         self.nearly_full.store(count, Ordering::Relaxed);
     }
@@ -307,20 +334,17 @@ mod tests {
     #[tokio::test]
     async fn a_node_is_alive_while_its_responses_are_recent() {
         let (liveness, node) = (Liveness::default(), NodeId(Uuid::from_u128(1)));
-        assert_eq!(liveness.alive(node, SECOND), None);
+        assert!(!liveness.is_alive(node, SECOND));
         liveness.record_pong(node, clock::now(), Some(pong(7)));
-        assert_eq!(liveness.alive(node, SECOND), Some(Process(7)));
-        assert!(!liveness.is_gone(node, Process(7), SECOND));
+        assert!(liveness.is_alive(node, SECOND));
+        assert!(liveness.contact(node, SECOND).is_some());
         liveness.record_pong(node, clock::now(), None);
-        assert_eq!(liveness.alive(node, SECOND), None, "the latest ping failed");
-        assert!(!liveness.is_gone(node, Process(7), SECOND), "one failed ping is not enough");
+        assert!(!liveness.is_alive(node, SECOND), "the latest ping failed");
+        assert!(liveness.contact(node, SECOND).is_some(), "one failed ping is not enough");
         liveness.record_pong(node, clock::now() - 2 * SECOND, Some(pong(7)));
-        assert!(!liveness.is_gone(node, Process(7), SECOND), "no ping has failed since");
+        assert!(liveness.contact(node, SECOND).is_some(), "no ping has failed since");
         liveness.record_pong(node, clock::now(), None);
-        assert!(
-            liveness.is_gone(node, Process(7), SECOND),
-            "the response counts from when the ping was sent"
-        );
+        assert!(liveness.contact(node, SECOND).is_none(), "the response counts from when the ping was sent");
     }
 
     #[tokio::test]
@@ -335,7 +359,7 @@ mod tests {
             let liveness = Arc::clone(&liveness);
             async move { liveness.wait_until_responsive(node).await }
         });
-        let mut recoveries = liveness.recoveries();
+        let mut recoveries = liveness.recoveries.subscribe();
         liveness.record_pong(NodeId(Uuid::from_u128(2)), clock::now(), Some(pong(8)));
         assert!(!recoveries.has_changed().unwrap(), "the other node has always responded");
         liveness.record_pong(node, clock::now(), Some(pong(7)));
@@ -349,24 +373,15 @@ mod tests {
         assert!(!liveness.is_unresponsive(node, SECOND), "it responded a moment ago");
     }
 
-    #[tokio::test]
-    async fn a_restarted_node_is_another_process() {
-        let (liveness, node) = (Liveness::default(), NodeId(Uuid::from_u128(1)));
-        liveness.record_pong(node, clock::now(), Some(pong(7)));
-        liveness.record_pong(node, clock::now(), Some(pong(8)));
-        assert!(liveness.is_gone(node, Process(7), SECOND));
-        assert!(!liveness.is_gone(node, Process(8), SECOND));
-    }
-
     #[tokio::test(start_paused = true)]
-    async fn coalescing_starts_again_with_each_process() {
-        let (liveness, node, start) = (Liveness::default(), NodeId(Uuid::from_u128(1)), clock::now());
-        for (process, coalesces_heartbeats, since) in
-            [(7, true, Some(0)), (7, true, Some(0)), (8, true, Some(2)), (8, false, None)]
-        {
-            liveness.record_pong(node, clock::now(), Some(Pong { coalesces_heartbeats, ..pong(process) }));
-            assert_eq!(liveness.coalescing_since(node, SECOND), since.map(|since| start + SECOND * since));
-            tokio::time::sleep(SECOND).await;
+    async fn a_restarted_node_is_another_process() {
+        let liveness = Liveness::default();
+        let node = NodeId::default();
+        let start = clock::now();
+        for (process, since) in [(7, 0), (7, 0), (8, 2), (8, 2)] {
+            liveness.record_pong(node, clock::now(), Some(pong(process)));
+            assert_eq!(liveness.processes(SECOND), [(node, Some(start + SECOND * since))]);
+            tokio::time::advance(SECOND).await;
         }
     }
 

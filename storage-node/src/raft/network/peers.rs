@@ -180,7 +180,7 @@ impl Peers {
     /// Whether a node has responded recently.
     pub fn is_responsive(&self, node: NodeId) -> bool {
         const WITHIN: Duration = Duration::from_secs(5);
-        self.shared.liveness.alive(node, WITHIN).is_some()
+        self.shared.liveness.is_alive(node, WITHIN)
     }
 
     /// Opens connections to the other nodes.

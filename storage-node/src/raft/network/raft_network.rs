@@ -16,10 +16,14 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::type_config::alias::SnapshotOf;
+use proto::v1::AppendRequest;
 use proto::v1::message::Body;
+use tokio::time::Instant;
 
 use super::connection::{ConnectionKind, PeerConnection, Route, backoff};
+use super::heartbeats::{HeartbeatResponse, Heartbeats};
 use super::leader_lease::LeaderLease;
+use super::liveness::STARVED_TIMEOUT;
 use super::peers::{Peer, Peers};
 use super::pipeline::{Pipeline, RpcResult, unreachable};
 use super::snapshot_files::SnapshotFiles;
@@ -34,6 +38,8 @@ use crate::seams::clock;
 const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(60);
 /// A node that was only restarted is contacted sooner than the next ping would find it.
 const RESTART_DURATION: Duration = Duration::from_secs(2);
+/// The response to a heartbeat is late after this many heartbeat intervals.
+const LATE_RESPONSE_INTERVALS: u32 = 2;
 
 /// Creates the connections of one replica to the other replicas of its group.
 #[derive(Clone)]
@@ -42,12 +48,13 @@ pub struct NetworkFactory {
     group: u64,
     from: u64,
     lease: Arc<LeaderLease>,
+    heartbeats: Arc<Heartbeats>,
     log: Option<LogStore>,
 }
 
 impl NetworkFactory {
     pub(super) fn new(peers: Arc<Peers>, group: u64, from: u64, lease: Arc<LeaderLease>) -> Self {
-        Self { peers, group, from, lease, log: None }
+        Self { peers, group, from, lease, heartbeats: Arc::default(), log: None }
     }
 
     /// Sets the log in which large entries wait for their turn.
@@ -60,10 +67,22 @@ impl NetworkFactory {
         Arc::clone(&self.lease)
     }
 
+    pub fn heartbeats(&self) -> Arc<Heartbeats> {
+        Arc::clone(&self.heartbeats)
+    }
+
     fn network(&self, append_connection: ConnectionKind, to: u64, place: ReplicaLocation) -> Network {
         let route = Route { group: self.group, from: self.from, to };
         let lease = Arc::clone(&self.lease);
-        Network { peer: self.peers.peer(place.node), route, append_connection, lease, log: None }
+        Network {
+            peer: self.peers.peer(place.node),
+            route,
+            append_connection,
+            lease,
+            heartbeats: self.heartbeats(),
+            late_response_at: None,
+            log: None,
+        }
     }
 }
 
@@ -91,18 +110,22 @@ pub struct Network {
     /// The connection for appends. The client for heartbeats uses the control connection.
     append_connection: ConnectionKind,
     lease: Arc<LeaderLease>,
+    heartbeats: Arc<Heartbeats>,
+    /// When the last heartbeat succeeded, if that was late.
+    late_response_at: Option<Instant>,
     log: Option<LogStore>,
 }
 
 impl Network {
-    /// Sends a request over the control connection, with openraft's timeout.
+    /// Sends a request over the control connection. A response still counts after openraft's timeout. Otherwise a
+    /// starved cluster would repeat all its work, and complete none.
     async fn request(
         &self,
         what: RPCTypes,
         body: Body,
         option: &RPCOption,
     ) -> Result<Body, RPCError<TypeConfig>> {
-        let timeout = option.hard_ttl();
+        let timeout = option.hard_ttl().max(STARVED_TIMEOUT);
         let call = self.peer.connection(ConnectionKind::Control).call(self.route, body);
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(answer)) => Ok(answer),
@@ -117,31 +140,47 @@ impl Network {
         }
     }
 
-    async fn heartbeat(&self, mut append: AppendEntriesRequest<TypeConfig>, option: &RPCOption) -> RpcResult {
-        append.leader_commit = self.lease.follower_commit(append.leader_commit);
-        let body = Body::Append(wire::encode_append(&append, 0, 0));
-        let sent = clock::now();
-        match self.request(RPCTypes::AppendEntries, body, option).await? {
-            Body::AppendResponse(answer) => {
-                let lease_ms = answer.lease_ms;
-                let result = wire::decode_append_result(answer).map_err(unreachable)?.map_err(unreachable)?;
-                if result.is_ok() {
-                    self.lease.record_acknowledgement(
-                        self.route.to,
-                        append.vote.leader_id().term,
-                        sent,
-                        lease_ms,
-                    );
-                }
-                Ok(result)
-            }
-            _ => Err(unexpected_response()),
+    /// openraft accepts writes only within a lease from the start of a successful heartbeat, which a late response has
+    /// used up. So that response also answers the heartbeat that has waited behind it. Reads do not depend on this:
+    /// [`LeaderLease`] counts only messages that were sent.
+    async fn heartbeat(
+        &mut self,
+        mut append: AppendEntriesRequest<TypeConfig>,
+        option: &RPCOption,
+    ) -> RpcResult {
+        let interval = option.hard_ttl();
+        let hibernate = self.heartbeats.ask_to_hibernate();
+        if self.late_response_at.take().is_some_and(|at| at.elapsed() < interval) {
+            return Ok(Ok(append.prev_log_id));
         }
+        append.leader_commit = self.lease.follower_commit(append.leader_commit);
+        let body = Body::Append(AppendRequest { hibernate, ..wire::encode_append(&append, 0, 0) });
+        let sent = clock::now();
+        let Body::AppendResponse(answer) = self.request(RPCTypes::AppendEntries, body, option).await? else {
+            return Err(unexpected_response());
+        };
+        let lease_ms = answer.lease_ms;
+        let response = HeartbeatResponse {
+            term: append.vote.leader_id().term,
+            sent,
+            committed: append.leader_commit.min(append.prev_log_id),
+            hibernates: answer.hibernates,
+        };
+        let result = wire::decode_append_result(answer).map_err(unreachable)?.map_err(unreachable)?;
+        if result.is_ok() {
+            self.lease.record_acknowledgement(self.route.to, response.term, sent, lease_ms);
+            self.heartbeats.record_response(self.route.to, response);
+            let is_late = sent.elapsed() > interval * LATE_RESPONSE_INTERVALS;
+            // A heartbeat that starts or ends hibernation must be sent.
+            let is_current = hibernate == self.heartbeats.ask_to_hibernate();
+            self.late_response_at = (is_late && is_current).then(clock::now);
+        }
+        Ok(result)
     }
 }
 
 impl NetBackoff<TypeConfig> for Network {
-    /// Replicas on a node that does not respond cause no work. [`Group`](crate::raft::Group) resets
+    /// Replicas on a node that does not respond cause no work. `raft::timers` resets
     /// their backoff when the node responds again.
     fn backoff(&self) -> Option<Backoff> {
         let peer = Arc::clone(&self.peer);
@@ -213,16 +252,23 @@ where
 
 /// Each heartbeat has its own stream. So sequential requests are as good as a pipeline, and leave
 /// no state at the receiver.
-fn heartbeats<S>(network: &Network, input: S, option: RPCOption) -> impl Stream<Item = RpcResult> + Send + '_
+fn heartbeats<S>(
+    network: &mut Network,
+    input: S,
+    option: RPCOption,
+) -> impl Stream<Item = RpcResult> + Send + '_
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    futures::stream::unfold(Some((input, option)), move |state| async move {
-        let (mut input, option) = state?;
+    futures::stream::unfold(Some((network, input, option)), |state| async move {
+        let (network, mut input, option) = state?;
         let append = input.next().await?;
         let result = network.heartbeat(append, &option).await;
         let continues = matches!(result, Ok(Ok(_)));
-        Some((result, continues.then_some((input, option))))
+        if !continues {
+            network.heartbeats.forget(network.route.to);
+        }
+        Some((result, continues.then_some((network, input, option))))
     })
 }
 
@@ -232,6 +278,7 @@ impl NetVote<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.heartbeats.record_campaign();
         let body = Body::Vote(wire::encode_vote_request(&request));
         match self.request(RPCTypes::Vote, body, &option).await? {
             Body::VoteResponse(answer) => wire::decode_vote_response(answer).map_err(unreachable),
@@ -244,6 +291,7 @@ impl NetVote<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.heartbeats.record_campaign();
         let body = Body::PreVote(wire::encode_vote_request(&request));
         match self.request(RPCTypes::PreVote, body, &option).await? {
             Body::PreVoteResponse(answer) => wire::decode_vote_response(answer).map_err(unreachable),

@@ -23,7 +23,7 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::raft::type_config::Vote;
@@ -32,56 +32,37 @@ use crate::seams::clock;
 /// The vote guard of one replica.
 #[derive(Debug)]
 pub struct VoteGuard {
-    until: watch::Sender<Option<Instant>>,
+    until: Mutex<Option<Instant>>,
 }
 
 impl VoteGuard {
     /// For a new replica, which has acknowledged nothing yet.
     pub fn none() -> Self {
-        Self { until: watch::Sender::new(None) }
+        Self { until: Mutex::new(None) }
     }
 
     /// For a replica that existed before. `started` is the start of the process, or the time at
     /// which the replica was last stopped: it has acknowledged nothing since.
     pub fn after_restart(started: Instant, election_timeout_max: Duration) -> Self {
-        Self { until: watch::Sender::new(Some(started + election_timeout_max)) }
+        Self { until: Mutex::new(Some(started + election_timeout_max)) }
     }
 
     /// Whether the replica must not vote or start an election.
     pub fn is_active(&self) -> bool {
-        self.until.borrow().is_some_and(|until| clock::now() < until)
+        self.until.lock().is_some_and(|until| clock::now() < until)
     }
 
     /// Ends the guard if the transfer is from the leader whose vote the replica has stored.
     pub fn end_by_transfer(&self, from_leader: &Vote, stored: &Vote) {
         if stored.is_committed() && from_leader == stored && self.is_active() {
             tracing::info!(leader = %from_leader, "the leader has transferred leadership: the vote guard ends early");
-            self.until.send_replace(None);
-        }
-    }
-
-    /// Waits until the guard has ended.
-    pub async fn ended(&self) {
-        let mut changes = self.until.subscribe();
-        loop {
-            let until = *changes.borrow_and_update();
-            let Some(until) = until else { return };
-            tokio::select! {
-                () = tokio::time::sleep_until(until) => return,
-                changed = changes.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                }
-            }
+            *self.until.lock() = None;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     const LONG: Duration = Duration::from_secs(3600);
@@ -90,15 +71,14 @@ mod tests {
     async fn it_ends_after_the_timeout() {
         let guard = VoteGuard::after_restart(clock::now(), Duration::from_millis(30));
         assert!(guard.is_active());
-        guard.ended().await;
+        tokio::time::advance(Duration::from_millis(30)).await;
         assert!(!guard.is_active());
         assert!(!VoteGuard::none().is_active());
-        VoteGuard::none().ended().await;
     }
 
     #[tokio::test]
     async fn only_the_stored_leader_ends_it_early() {
-        let guard = Arc::new(VoteGuard::after_restart(clock::now(), LONG));
+        let guard = VoteGuard::after_restart(clock::now(), LONG);
         let leader = Vote::new_committed(3, 1);
         for (from, stored) in [
             (Vote::new_committed(2, 1), leader),
@@ -109,12 +89,7 @@ mod tests {
             guard.end_by_transfer(&from, &stored);
             assert!(guard.is_active(), "{from} against {stored}");
         }
-        let waiting = tokio::spawn({
-            let guard = Arc::clone(&guard);
-            async move { guard.ended().await }
-        });
         guard.end_by_transfer(&leader, &leader);
         assert!(!guard.is_active());
-        waiting.await.unwrap();
     }
 }

@@ -69,6 +69,7 @@ pub fn encode_append(
         entries: append.entries.iter().map(encode_entry).collect(),
         pipeline,
         sequence: place,
+        hibernate: false,
     }
 }
 
@@ -95,7 +96,7 @@ pub fn encode_append_result(
         Ok(Err(AppendError::HigherVote(vote))) => Outcome::HigherVote(encode_vote(&vote)),
         Err(why) => Outcome::Broken(why),
     };
-    v1::AppendResponse { pipeline, outcome: Some(outcome), lease_ms: 0 }
+    v1::AppendResponse { pipeline, outcome: Some(outcome), ..v1::AppendResponse::default() }
 }
 
 pub fn decode_append_result(

@@ -87,13 +87,21 @@ async fn commands_that_wait_without_a_majority_are_rejected_and_release_their_me
 }
 
 /// A replica that delays each response to an append by a second while it is slow.
-struct Slow {
+pub(super) struct DelayedEndpoint {
     inner: Arc<dyn Endpoint>,
     is_slow: Arc<AtomicBool>,
+    heartbeat_delay: Duration,
+}
+
+impl DelayedEndpoint {
+    /// Also delays the responses to heartbeats.
+    pub fn always(inner: Arc<dyn Endpoint>, heartbeat_delay: Duration) -> Self {
+        Self { inner, is_slow: Arc::new(true.into()), heartbeat_delay }
+    }
 }
 
 #[tonic::async_trait]
-impl Endpoint for Slow {
+impl Endpoint for DelayedEndpoint {
     fn append_stream(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
@@ -113,7 +121,13 @@ impl Endpoint for Slow {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, String> {
-        self.inner.append(request).await
+        let result = self.inner.append(request).await;
+        tokio::time::sleep(self.heartbeat_delay).await;
+        result
+    }
+
+    fn set_hibernation(&self, leader: Vote, hibernate: bool) -> bool {
+        self.inner.set_hibernation(leader, hibernate)
     }
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, String> {
@@ -152,7 +166,11 @@ async fn a_slow_follower_does_not_prevent_purging() {
     }
     let are_slow = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
     for (site, is_slow) in sites.iter().zip(&are_slow) {
-        let slow = Slow { inner: site.group.endpoint(), is_slow: Arc::clone(is_slow) };
+        let slow = DelayedEndpoint {
+            inner: site.group.endpoint(),
+            is_slow: Arc::clone(is_slow),
+            heartbeat_delay: Duration::ZERO,
+        };
         site.node.add_replica(GROUP.0, site.number, Arc::new(slow));
     }
     sites[0].group.initialize(members(1..=3)).await.unwrap();

@@ -95,13 +95,9 @@ async fn a_hibernating_group_can_be_held() {
     let (sites, _watching) = three_replicas().await;
     let site = &sites[leader_of(&sites).await];
     write(site, "key", "value").await;
-    let deadline = clock::now() + DEADLINE;
-    while !site.group.hibernation().is_hibernating() || site.group.lease_holds() {
-        assert!(clock::now() < deadline, "no hibernation within {DEADLINE:?}");
-        site.group.hibernation().tick(1).await;
-        tokio::time::sleep(TIMING.heartbeat_interval / 4).await;
-    }
+    eventually("the group hibernates", || site.group.timers().is_hibernating() && !site.group.lease_holds())
+        .await;
     let hold = site.group.hold_writes(clock::now() + 2 * DEADLINE).await.unwrap();
-    assert!(!site.group.hibernation().is_hibernating());
+    assert!(!site.group.timers().is_hibernating());
     assert!(site.group.is_still_held(&hold).await);
 }

@@ -22,7 +22,6 @@ use super::eventually;
 use super::host::open_log;
 use crate::memory::Pools;
 use crate::raft::group::StartOptions;
-use crate::raft::hibernation::monitor;
 use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
 use crate::raft::log::memory::MemoryEngine;
@@ -30,6 +29,7 @@ use crate::raft::network::liveness;
 use crate::raft::network::tests::node::{Node, TestAddressBook, node_id};
 use crate::raft::network::tests::simulated;
 use crate::raft::network::vote_guard::VoteGuard;
+use crate::raft::timers::ticker::Ticker;
 use crate::raft::type_config::ReplicaLocation;
 use crate::raft::{Group, GroupError, Timing};
 use crate::seams::clock;
@@ -40,8 +40,8 @@ pub const TIMING: Timing = Timing {
     heartbeat_interval: Duration::from_millis(100),
     election_timeout_min: Duration::from_millis(500),
     election_timeout_max: Duration::from_millis(1000),
-    // Only in tests that run the hibernation checks.
-    hibernate_after: Duration::from_millis(50),
+    // Followers hibernate only in tests whose nodes ping each other.
+    hibernate_after: Duration::from_secs(5),
 };
 
 thread_local! {
@@ -126,17 +126,13 @@ impl ReplicaNode {
         Self { number, node, disk, is_stalled, log, engine, group }
     }
 
-    /// Pings the other nodes, and resumes the replication to those that respond again. Runs until it
-    /// is dropped.
+    /// Pings the other nodes. Runs until it is dropped.
     pub fn watch_peers(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (peers, group) = (Arc::clone(&self.node.peers), Arc::clone(&self.group));
-        let recoveries = peers.liveness().recoveries();
-        async move {
-            tokio::join!(
-                liveness::ping_peers(peers, TIMING.heartbeat_interval, TIMING.election_timeout_max),
-                monitor::resume_replication(recoveries, move || vec![Arc::clone(&group)]),
-            );
-        }
+        liveness::ping_peers(
+            Arc::clone(&self.node.peers),
+            TIMING.heartbeat_interval,
+            TIMING.election_timeout_max,
+        )
     }
 
     /// No later write of the log reaches the disk, until the next crash.
@@ -218,6 +214,18 @@ async fn start(
     .await
     .unwrap();
     node.add_replica(GROUP.0, number, group.endpoint());
+    let ticker = Ticker {
+        timing: TIMING,
+        processors: 1.0,
+        liveness: Arc::clone(node.peers.liveness()),
+        entries: Arc::default(),
+        requests: Arc::clone(&group.pools.requests),
+    };
+    let replica = Arc::downgrade(&group);
+    tokio::spawn(ticker.run(move |test| {
+        let group = replica.upgrade()?;
+        Some(if test(&group) { vec![group] } else { Vec::new() })
+    }));
     group
 }
 
