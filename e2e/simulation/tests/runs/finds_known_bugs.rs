@@ -54,7 +54,7 @@ fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    is_found("missing-vote-guard", 82, 200)
+    is_found("missing-vote-guard", 133, 200)
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn finds_stale_reads_from_any_replica() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_retries_that_are_applied_twice() -> anyhow::Result<()> {
-    is_found("retry-as-new-write", 35, 100)
+    is_found("retry-as-new-write", 41, 100)
 }
 
 #[test]
