@@ -57,7 +57,8 @@ profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-pr
 # the format of another LLVM version.
 profiles=$target/profiles
 mkdir -p "$profiles"
-echo "-Cprofile-generate=$profiles/raw" >"$profiles/generate"
+# rustc keeps unused code in such a build, and that refers to parts of RocksDB which .cargo/cxx leaves out.
+printf '%s\n' "-Cprofile-generate=$profiles/raw" -Clink-arg=-Wl,--gc-sections >"$profiles/generate"
 build "$profiles/generate" trilith trilith-node trilith-bench
 
 # Cargo does not notice a changed profile, so each profile has its own name.
