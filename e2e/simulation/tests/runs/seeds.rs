@@ -29,7 +29,8 @@ fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_all_protocols
     let pipelining =
         log.lines().filter(|line| line.contains("were pipelined") && !line.contains(" 0 entries"));
     ensure!(pipelining.count() >= 10, "too few seeds had several entries in flight");
-    let is_incomplete = |line: &str| line.contains("the group hibernates") && line.contains("unresponsive=1");
+    // The last field is the number of unresponsive nodes.
+    let is_incomplete = |line: &str| line.contains("the group hibernates") && line.ends_with('1');
     ensure!(log.lines().any(is_incomplete), "no group hibernated while a node did not respond");
     let ways = ["alone", "in a transaction", "in a script", "by blocking"];
     let takes = ways.into_iter().flat_map(|way| [format!("popped {way}"), format!("moved {way}")]);
