@@ -198,7 +198,8 @@ fn number_at(sites: &[Rc<Site>], moment: &Moment, table: u32, key: &str) -> anyh
         stored => stored?,
     };
     let Some(stored) = stored else { return Ok(Some(0)) };
-    Ok(Some(std::str::from_utf8(&StoredItem::decode(stored)?.value)?.parse()?))
+    // `damage::change_silently` may have appended a space.
+    Ok(Some(std::str::from_utf8(&StoredItem::decode(stored)?.value)?.trim_end().parse()?))
 }
 
 /// Explains why a cluster without faults has not settled yet. Returns `None` if it has.
