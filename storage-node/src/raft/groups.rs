@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use placement::{NodeId, Partition, PartitionId, ReplicaId, Revision};
@@ -43,7 +43,6 @@ use super::network::peers::Peers;
 use super::network::vote_guard::VoteGuard;
 use super::raft_state_machine;
 use super::timers::ticker::Ticker;
-use super::type_config::ReplicaLocation;
 use crate::admission::EntryLimits;
 use crate::config::processor_limit::usable_processors;
 use crate::memory::Pools;
@@ -56,6 +55,8 @@ use crate::seams::{clock, threads};
 
 mod copies;
 mod damaged;
+mod handover;
+mod initialization;
 mod merge;
 mod recovery;
 mod restore;
@@ -63,14 +64,8 @@ mod split;
 
 /// The maximum number of replicas that are started at the same time.
 const MAX_CONCURRENT_STARTS: usize = 8;
-/// The time after which another replica initializes a group, if the first one does not.
-const FIRST_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// How often a node tries to create or initialize replicas that have to wait.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The time after which leadership transfers are given up if none succeeds.
-const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Read-locked while a replica gets buckets that no other one on this node had. A repair locks it for
 /// writing, because it changes keys that no running replica owns.
@@ -324,45 +319,6 @@ impl Groups {
         simulation::check(|| self.assert_one_owner_per_bucket());
         self.initialize_new_groups(map).await;
         Ok(())
-    }
-
-    /// Initializes new groups. The first replica of a group does this at once, and the others if it
-    /// does not. All use the same membership.
-    ///
-    /// Each group begins with an election, so only a few are initialized at a time.
-    async fn initialize_new_groups(&self, map: &MapCache) {
-        let waiting: Vec<_> = self.uninitialized.lock().keys().copied().collect();
-        let mut due = Vec::new();
-        for id in waiting {
-            let Some(group) = self.get(id) else {
-                self.uninitialized.lock().remove(&id);
-                continue;
-            };
-            let Some(bootstrap) = map.bootstrap(id) else { continue };
-            let voters: BTreeMap<u64, ReplicaLocation> = bootstrap
-                .replicas
-                .iter()
-                .map(|replica| (replica.id.0, ReplicaLocation { node: replica.node }))
-                .collect();
-            if bootstrap.has_initial_state || !voters.contains_key(&group.replica.0) || group.is_initialized()
-            {
-                self.uninitialized.lock().remove(&id);
-                continue;
-            }
-            let is_first = bootstrap.replicas.first().is_some_and(|replica| replica.id == group.replica);
-            let is_overdue = |since: &Instant| since.elapsed() > FIRST_REPLICA_TIMEOUT;
-            if is_first || self.uninitialized.lock().get(&id).is_some_and(is_overdue) {
-                due.push((is_first, group, voters));
-            }
-        }
-        // The other nodes may still be busy with the groups in which they are first.
-        due.sort_by_key(|(is_first, group, _)| (!is_first, group.group));
-        let elections = due.into_iter().take(MAX_CONCURRENT_STARTS).map(|(_, group, voters)| async move {
-            if group.initialize(voters).await.is_ok() {
-                self.uninitialized.lock().remove(&group.group);
-            }
-        });
-        join_all(elections).await;
     }
 
     /// Whether the same map must be applied again: a group waits to be initialized, or a replica to be
@@ -620,57 +576,6 @@ impl Groups {
             }
         }
         Ok(groups.len())
-    }
-
-    /// Transfers all leaderships to other nodes. Returns when this is done, when it makes no
-    /// progress, or after the timeout. The result is the number of transferred and of remaining
-    /// leaderships.
-    pub async fn hand_over_all(&self, excluded: &HashSet<NodeId>, timeout: Duration) -> (usize, usize) {
-        self.hand_over(|_| true, excluded, timeout).await
-    }
-
-    /// Like [`Self::hand_over_all`], for some groups.
-    pub async fn hand_over(
-        &self,
-        is_selected: impl Fn(&Group) -> bool,
-        excluded: &HashSet<NodeId>,
-        timeout: Duration,
-    ) -> (usize, usize) {
-        let deadline = clock::now() + timeout;
-        let leading = || {
-            self.all().into_iter().filter(|group| group.is_leader() && is_selected(group)).collect::<Vec<_>>()
-        };
-        let before = leading();
-        let (mut fewest, mut last_progress) = (before.len(), clock::now());
-        let mut requested: HashMap<PartitionId, Instant> = HashMap::new();
-        loop {
-            let left = leading();
-            // Nodes that shut down at the same time may transfer the same groups to each other.
-            if left.len() < fewest {
-                (fewest, last_progress) = (left.len(), clock::now());
-            }
-            let excluded = excluded.iter().copied().chain(self.unreachable()).collect();
-            let mut continues = last_progress.elapsed() < TRANSFER_STALL_TIMEOUT;
-            for group in &left {
-                let again =
-                    requested.get(&group.group).is_none_or(|at| at.elapsed() > Duration::from_millis(500));
-                if again && group.hand_over(&excluded).await.unwrap_or(false) {
-                    requested.insert(group.group, clock::now());
-                }
-            }
-            continues &= left.iter().any(|group| requested.contains_key(&group.group));
-            if left.is_empty() || !continues || clock::now() >= deadline {
-                return (before.len().saturating_sub(left.len()), left.len());
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    /// The other nodes that do not respond.
-    fn unreachable(&self) -> Vec<NodeId> {
-        let (peers, within) = (&self.parts.peers, self.parts.timing.election_timeout_max);
-        let silent = |node: &NodeId| !peers.liveness().is_alive(*node, within);
-        peers.known().iter().map(|peer| peer.node()).filter(silent).collect()
     }
 
     /// Stops all replicas. Their data stays on disk.
