@@ -94,8 +94,8 @@ macro_rules! settings {
                 /// The maximum election delay, and the duration of the leader lease. A restarted node does not
                 /// vote for this long.
                 Node election_timeout_max: Time = "400ms";
-                /// A partition hibernates after it was unused for this long. It then sends no heartbeats
-                /// until it is used again or the node of its leader fails.
+                /// A partition hibernates after it was unused for this long. It then sends almost no
+                /// heartbeats until it is used again or the node of its leader fails.
                 Restart hibernate_after: Time = "5s";
             }
             Limits {

@@ -34,7 +34,7 @@ use crate::memory::{Pools, Reservation};
 use crate::seams::simulation;
 
 mod hold;
-mod leadership;
+pub(super) mod leadership;
 mod maintenance;
 mod membership;
 mod reports;

@@ -30,10 +30,10 @@ use tokio::time::Instant;
 use self::budget::{Claim, Tick};
 use self::policy::{FollowerView, LeaderMessages, Need};
 use super::group::{RaftHandle, Timing};
-use super::network::heartbeats::Heartbeats;
 use super::network::leader_lease::{LeaderLease, is_quorum};
 use super::network::liveness::Contact;
 use super::network::peers::Peers;
+use super::network::timer_signals::TimerSignals;
 use super::network::vote_guard::VoteGuard;
 use super::type_config::{LogId, StoredMembership};
 use crate::seams::clock;
@@ -53,7 +53,7 @@ pub(super) struct Parts {
     pub raft: RaftHandle,
     pub guard: Arc<VoteGuard>,
     pub lease: Arc<LeaderLease>,
-    pub heartbeats: Arc<Heartbeats>,
+    pub signals: Arc<TimerSignals>,
     pub peers: Arc<Peers>,
     pub timing: Timing,
 }
@@ -118,7 +118,7 @@ impl Timers {
 
     /// Records a request. It keeps a leader awake, and lets a replica without a leader campaign before idle ones.
     pub fn record_request(&self) {
-        self.parts.heartbeats.record_request();
+        self.parts.signals.record_request();
     }
 
     /// As the leader: ends the hibernation of the group, without waiting for a tick.
@@ -129,20 +129,20 @@ impl Timers {
 
     /// Whether the group is idle, and relies on the pings between the nodes.
     pub fn is_hibernating(&self) -> bool {
-        self.hibernates.load(Ordering::Relaxed) && !self.parts.heartbeats.has_request()
+        self.hibernates.load(Ordering::Relaxed) && !self.parts.signals.has_request()
     }
 
     /// False for a replica whose last check still holds, if no node has failed or recovered since.
     fn needs_check(&self, now: Instant) -> bool {
-        self.parts.heartbeats.has_request() || now >= self.state.lock().next_check
+        self.parts.signals.has_request() || now >= self.state.lock().next_check
     }
 
     /// Returns the tick that the replica needs. Its election timer pauses for `backoff` after each attempt or vote.
     fn check(&self, now: Instant, backoff: impl FnOnce() -> Duration) -> Option<Claim> {
-        let Parts { group, replica, heartbeats, guard, timing, .. } = &self.parts;
+        let Parts { group, replica, signals, guard, timing, .. } = &self.parts;
         let raft = self.raft_view();
         let mut state = self.state.lock();
-        let has_request = heartbeats.has_request();
+        let has_request = signals.has_request();
         if has_request {
             state.requested_at = Some(now);
         }
@@ -156,7 +156,7 @@ impl Timers {
             (need, need != Need::Tick && state.leader.hibernates(raft.term))
         };
         self.hibernates.store(hibernates, Ordering::Relaxed);
-        heartbeats.record_check(has_request, is_idle);
+        signals.record_check(has_request, is_idle);
 
         // Raft publishes its state only after it has responded to a message.
         let is_settled = hibernates && now >= state.message_at + timing.election_timeout_max;
@@ -170,7 +170,7 @@ impl Timers {
             && raft.may_campaign
             && !guard.is_active()
             && !state.leader.awaits_transfer(timing, now);
-        if heartbeats.take_has_campaigned() || state.election == Election::Voted {
+        if signals.take_has_campaigned() || state.election == Election::Voted {
             state.election = Election::PausedUntil(now + backoff());
         } else if state.election == Election::Running && !needs_election {
             state.election = Election::PausedUntil(now);
@@ -202,7 +202,7 @@ impl Timers {
         has_sent_heartbeat: bool,
         now: Instant,
     ) -> (Need, bool) {
-        let Parts { group, replica, lease, heartbeats, timing, .. } = &self.parts;
+        let Parts { group, replica, lease, signals, timing, .. } = &self.parts;
         if lease.is_released(raft.term) {
             return (Need::NothingUntil(now), false);
         }
@@ -212,23 +212,21 @@ impl Timers {
             Some(FollowerView {
                 replica: follower,
                 acknowledged: lease.last_acknowledged(follower, raft.term),
-                response: heartbeats.response(follower, raft.term).filter(|last| contact.covers(last.sent)),
+                response: signals.response(follower, raft.term).filter(|last| contact.covers(last.sent)),
             })
         });
         let followers: Vec<_> = followers.collect();
-        let has_quorum = |holds: fn(&FollowerView) -> bool| {
-            is_quorum(raft.membership.membership(), |voter| {
-                voter == replica.0 || followers.iter().any(|view| view.replica == voter && holds(view))
-            })
-        };
-        if !has_quorum(|_| true) {
+        if !self.does_quorum_respond(raft) {
             return (Need::Tick, false);
         }
         let was_hibernating = self.hibernates.load(Ordering::Relaxed);
         // A leader wakes up for a follower that is behind, but only with its tick.
         let is_replicated = followers.iter().all(|follower| follower.hibernates_at(raft.applied_end));
+        let agrees = |voter| {
+            voter == replica.0 || followers.iter().any(|view| view.replica == voter && view.hibernates())
+        };
         let hibernates = is_idle
-            && has_quorum(FollowerView::hibernates)
+            && is_quorum(raft.membership.membership(), agrees)
             && (is_replicated || was_hibernating && !has_sent_heartbeat);
         if hibernates && !was_hibernating {
             let unresponsive = raft.membership.nodes().count().saturating_sub(followers.len() + 1);
@@ -305,6 +303,10 @@ impl Timers {
             self.parts.peers.peer(node);
         }
         Some(contact)
+    }
+
+    fn does_quorum_respond(&self, raft: &RaftView) -> bool {
+        self.parts.peers.liveness().does_quorum_respond(&raft.membership, self.parts.timing.node_timeout())
     }
 
     fn leader_contact(&self, raft: &RaftView) -> Option<Contact> {

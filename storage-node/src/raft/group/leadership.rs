@@ -10,7 +10,7 @@ use placement::ReplicaId;
 use tokio::time::Instant;
 
 use super::{GroupError, RaftHandle};
-use crate::raft::network::leader_lease::{LeaderLease, is_quorum};
+use crate::raft::network::leader_lease::LeaderLease;
 use crate::raft::network::liveness::{Liveness, STARVED_TIMEOUT};
 use crate::raft::raft_state_machine::AppliedState;
 use crate::raft::type_config::TypeConfig;
@@ -22,14 +22,15 @@ const QUORUM_TIMEOUT_FACTOR: u32 = 2;
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state that decides about reads at the leader.
-pub(super) struct Leadership {
+pub struct Leadership {
     pub(super) replica: ReplicaId,
     pub(super) raft: RaftHandle,
     pub(super) applied: Arc<AppliedState>,
     /// The acknowledgements of the followers.
-    pub(super) lease: Arc<LeaderLease>,
+    pub lease: Arc<LeaderLease>,
     /// The time for which this replica votes for no other leader after an acknowledgement.
     pub(super) lease_duration: Duration,
+    pub(super) node_timeout: Duration,
     pub(super) liveness: Arc<Liveness>,
 }
 
@@ -87,7 +88,7 @@ impl Leadership {
     }
 
     /// Sends heartbeats until a quarter of Raft's own lease is left. Raft rejects writes without it.
-    pub(super) async fn renew_lease(&self) {
+    pub async fn renew_lease(&self) {
         let began = TypeConfig::now();
         let is_renewed = |metrics: &RaftMetrics<TypeConfig>| {
             metrics
@@ -111,12 +112,7 @@ impl Leadership {
     /// Whether the nodes of a quorum respond to pings.
     fn does_quorum_respond(&self) -> bool {
         let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-        let timeout = self.lease_duration * QUORUM_TIMEOUT_FACTOR;
-        is_quorum(membership.membership(), |voter| {
-            membership
-                .get_node(&voter)
-                .is_some_and(|place| !self.liveness.is_unresponsive(place.node, timeout))
-        })
+        self.liveness.does_quorum_respond(&membership, self.node_timeout)
     }
 
     fn not_leader_error(&self) -> GroupError {

@@ -137,7 +137,7 @@ impl Group {
             peers.factory(group, replica, Box::new(move || applied_state.progress().applied.map(log_id_of)));
         network.set_log(log.clone());
         let lease = network.lease();
-        let heartbeats = network.heartbeats();
+        let signals = network.signals();
         let raft =
             RaftHandle::build(replica.0, Arc::new(config), network, log, machine).await.map_err(|error| {
                 match applied.health().get() {
@@ -157,7 +157,7 @@ impl Group {
             raft: raft.clone(),
             guard: Arc::clone(&guard),
             lease: Arc::clone(&lease),
-            heartbeats,
+            signals,
             peers: Arc::clone(&peers),
             timing,
         }));
@@ -171,25 +171,21 @@ impl Group {
             applied: Arc::clone(&applied),
             lease,
             lease_duration: timing.election_timeout_max,
+            node_timeout: timing.node_timeout(),
             liveness: Arc::clone(peers.liveness()),
         });
-        let leader = Arc::clone(&leadership);
-        let ready = move || {
-            let leader = Arc::clone(&leader);
-            async move { leader.renew_lease().await }
-        };
         let proposer = Proposer {
             proposals: Arc::clone(&proposals),
             raft: raft.clone(),
             table: applied.descriptor().map(|owned| owned.table),
             peers: Arc::clone(&peers),
-            lease: Arc::clone(&leadership.lease),
+            leadership: Arc::clone(&leadership),
             entries,
             stamp: Arc::clone(&stamp),
             metrics,
         };
         let evaluation = Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone());
-        let proposer = tokio::spawn(proposer.run(evaluation, ready));
+        let proposer = tokio::spawn(proposer.run(evaluation));
         Ok(Arc::new(Self {
             group,
             replica,

@@ -21,7 +21,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::connection::ConnectionKind;
+use super::leader_lease::is_quorum;
 use super::peers::{NO_ROUTE, Peer, Peers};
+use crate::raft::type_config::StoredMembership;
 use crate::seams::{clock, runtime};
 
 /// The round trip to a node is the shortest among this number of pings. Longer ones have waited for a processor.
@@ -198,6 +200,13 @@ impl Liveness {
     /// Whether the latest ping of a node has failed, and it has not responded for longer than this.
     pub fn is_unresponsive(&self, node: NodeId, silent_for: Duration) -> bool {
         self.nodes.lock().get(&node).is_some_and(|seen| seen.is_unresponsive(silent_for))
+    }
+
+    /// Whether a quorum is left without the nodes that are unresponsive for longer than this.
+    pub fn does_quorum_respond(&self, membership: &StoredMembership, silent_for: Duration) -> bool {
+        is_quorum(membership.membership(), |voter| {
+            membership.get_node(&voter).is_some_and(|place| !self.is_unresponsive(place.node, silent_for))
+        })
     }
 
     /// Whether a node says that it cannot reach this one.

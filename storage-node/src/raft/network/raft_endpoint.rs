@@ -38,9 +38,9 @@ where
         self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|fatal| fatal.to_string())
     }
 
-    /// The response of a guarded replica: its own vote and log. Like any other rejection, it tells
-    /// the candidate about a higher term or a longer log.
-    async fn not_granted(&self) -> Result<VoteResponse<TypeConfig>, String> {
+    /// Rejects a vote request that Raft must not see. Like any other rejection, it tells the candidate about a
+    /// higher term or a longer log.
+    pub async fn not_granted(&self) -> Result<VoteResponse<TypeConfig>, String> {
         let state =
             self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied())).await;
         let (vote, last) = state.map_err(|fatal| fatal.to_string())?;

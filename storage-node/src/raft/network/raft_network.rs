@@ -21,13 +21,13 @@ use proto::v1::message::Body;
 use tokio::time::Instant;
 
 use super::connection::{ConnectionKind, PeerConnection, Route, backoff};
-use super::heartbeats::{HeartbeatResponse, Heartbeats};
 use super::leader_lease::LeaderLease;
 use super::liveness::STARVED_TIMEOUT;
 use super::peers::{Peer, Peers};
 use super::pipeline::{Pipeline, RpcResult, unreachable};
 use super::snapshot_files::SnapshotFiles;
 use super::snapshot_sender::{SendError, SnapshotSender};
+use super::timer_signals::{HeartbeatResponse, TimerSignals};
 use super::wire;
 use crate::raft::log_store::LogStore;
 use crate::raft::type_config::{ReplicaLocation, TypeConfig, Vote};
@@ -48,13 +48,13 @@ pub struct NetworkFactory {
     group: u64,
     from: u64,
     lease: Arc<LeaderLease>,
-    heartbeats: Arc<Heartbeats>,
+    signals: Arc<TimerSignals>,
     log: Option<LogStore>,
 }
 
 impl NetworkFactory {
     pub(super) fn new(peers: Arc<Peers>, group: u64, from: u64, lease: Arc<LeaderLease>) -> Self {
-        Self { peers, group, from, lease, heartbeats: Arc::default(), log: None }
+        Self { peers, group, from, lease, signals: Arc::default(), log: None }
     }
 
     /// Sets the log in which large entries wait for their turn.
@@ -67,8 +67,8 @@ impl NetworkFactory {
         Arc::clone(&self.lease)
     }
 
-    pub fn heartbeats(&self) -> Arc<Heartbeats> {
-        Arc::clone(&self.heartbeats)
+    pub fn signals(&self) -> Arc<TimerSignals> {
+        Arc::clone(&self.signals)
     }
 
     fn network(&self, append_connection: ConnectionKind, to: u64, place: ReplicaLocation) -> Network {
@@ -79,8 +79,8 @@ impl NetworkFactory {
             route,
             append_connection,
             lease,
-            heartbeats: self.heartbeats(),
-            late_response_at: None,
+            signals: self.signals(),
+            late_response: None,
             log: None,
         }
     }
@@ -110,10 +110,16 @@ pub struct Network {
     /// The connection for appends. The client for heartbeats uses the control connection.
     append_connection: ConnectionKind,
     lease: Arc<LeaderLease>,
-    heartbeats: Arc<Heartbeats>,
-    /// When the last heartbeat succeeded, if that was late.
-    late_response_at: Option<Instant>,
+    signals: Arc<TimerSignals>,
+    late_response: Option<LateResponse>,
     log: Option<LogStore>,
+}
+
+/// The late response to the last heartbeat.
+struct LateResponse {
+    received_at: Instant,
+    /// What the heartbeat has asked for.
+    hibernate: bool,
 }
 
 impl Network {
@@ -149,8 +155,12 @@ impl Network {
         option: &RPCOption,
     ) -> RpcResult {
         let interval = option.hard_ttl();
-        let hibernate = self.heartbeats.ask_to_hibernate();
-        if self.late_response_at.take().is_some_and(|at| at.elapsed() < interval) {
+        let hibernate = self.signals.ask_to_hibernate();
+        // A heartbeat that starts or ends hibernation must be sent.
+        if let Some(late) = self.late_response.take()
+            && late.hibernate == hibernate
+            && late.received_at.elapsed() < interval
+        {
             return Ok(Ok(append.prev_log_id));
         }
         append.leader_commit = self.lease.follower_commit(append.leader_commit);
@@ -169,11 +179,9 @@ impl Network {
         let result = wire::decode_append_result(answer).map_err(unreachable)?.map_err(unreachable)?;
         if result.is_ok() {
             self.lease.record_acknowledgement(self.route.to, response.term, sent, lease_ms);
-            self.heartbeats.record_response(self.route.to, response);
+            self.signals.record_response(self.route.to, response);
             let is_late = sent.elapsed() > interval * LATE_RESPONSE_INTERVALS;
-            // A heartbeat that starts or ends hibernation must be sent.
-            let is_current = hibernate == self.heartbeats.ask_to_hibernate();
-            self.late_response_at = (is_late && is_current).then(clock::now);
+            self.late_response = is_late.then(|| LateResponse { received_at: clock::now(), hibernate });
         }
         Ok(result)
     }
@@ -266,7 +274,7 @@ where
         let result = network.heartbeat(append, &option).await;
         let continues = matches!(result, Ok(Ok(_)));
         if !continues {
-            network.heartbeats.forget(network.route.to);
+            network.signals.forget(network.route.to);
         }
         Some((result, continues.then_some((network, input, option))))
     })
@@ -278,7 +286,7 @@ impl NetVote<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.heartbeats.record_campaign();
+        self.signals.record_campaign();
         let body = Body::Vote(wire::encode_vote_request(&request));
         match self.request(RPCTypes::Vote, body, &option).await? {
             Body::VoteResponse(answer) => wire::decode_vote_response(answer).map_err(unreachable),
@@ -291,7 +299,7 @@ impl NetVote<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.heartbeats.record_campaign();
+        self.signals.record_campaign();
         let body = Body::PreVote(wire::encode_vote_request(&request));
         match self.request(RPCTypes::PreVote, body, &option).await? {
             Body::PreVoteResponse(answer) => wire::decode_vote_response(answer).map_err(unreachable),

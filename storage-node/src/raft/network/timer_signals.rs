@@ -1,5 +1,5 @@
-//! What the heartbeats of a leader ask for, and what its followers have responded. `raft::timers` decides when they
-//! are sent.
+//! What the timers of a replica tell its connections, and what they learn from them: requests, campaigns, and the
+//! responses to heartbeats.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,7 @@ use crate::raft::type_config::LogId;
 
 /// The state that a replica's timers share with its connections.
 #[derive(Debug, Default)]
-pub struct Heartbeats {
+pub struct TimerSignals {
     /// Whether a request has arrived since the last check of the timers.
     has_request: AtomicBool,
     /// As of that check.
@@ -31,7 +31,7 @@ pub struct HeartbeatResponse {
     pub hibernates: bool,
 }
 
-impl Heartbeats {
+impl TimerSignals {
     pub fn record_request(&self) {
         // Most requests only read the flag, so their threads do not compete for it.
         if !self.has_request() {

@@ -21,7 +21,7 @@ use crate::admission::fair_share::{Lease, MIN_SHARED_BYTES};
 use crate::memory::Reservation;
 use crate::observability::metrics::Metrics;
 use crate::raft::group::RaftHandle;
-use crate::raft::network::leader_lease::LeaderLease;
+use crate::raft::group::leadership::Leadership;
 use crate::raft::network::peers::Peers;
 use crate::seams::clock;
 use crate::seams::simulation::{self, Rule};
@@ -53,7 +53,7 @@ pub struct Proposer {
     /// None for the meta group, which never waits for its turn.
     pub table: Option<TableId>,
     pub peers: Arc<Peers>,
-    pub lease: Arc<LeaderLease>,
+    pub leadership: Arc<Leadership>,
     pub entries: Arc<EntryLimits>,
     /// The clock for the timestamps of entries.
     pub stamp: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -61,8 +61,8 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Proposes entries until the queue is closed. Each entry waits until `ready` completes.
-    pub async fn run<R: Future<Output = ()>>(self, mut evaluation: Evaluation, ready: impl Fn() -> R) {
+    /// Proposes entries until the queue is closed.
+    pub async fn run(self, mut evaluation: Evaluation) {
         let proposals = &*self.proposals;
         let mut results = FuturesOrdered::new();
         let mut in_flight = VecDeque::<(Instant, Option<Turn>)>::new();
@@ -108,7 +108,7 @@ impl Proposer {
                 }
                 (memory, turn) = turns, if decision == Decision::Propose => {
                     let Some(taken) = proposals.take(limits.entry_bytes) else { continue };
-                    ready().await;
+                    self.leadership.renew_lease().await;
                     let count = taken.len();
                     let entry = evaluation.entry(taken, (self.stamp)(), limits.entry_bytes, memory).await;
                     let Ok(mut entry) = entry.map_err(|waiting| proposals.put_back(waiting)) else {
@@ -116,7 +116,7 @@ impl Proposer {
                         continue;
                     };
                     effect_bytes = entry.effect_bytes;
-                    self.lease.let_followers_lag(evaluation.followers_may_lag(&entry));
+                    self.leadership.lease.let_followers_lag(evaluation.followers_may_lag(&entry));
                     inject_bugs(&mut entry.batch, in_flight.len());
                     self.metrics.entries_proposed.inc();
                     self.metrics.commands_proposed.inc_by((count - entry.rest.len()) as u64);

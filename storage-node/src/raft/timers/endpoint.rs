@@ -14,33 +14,27 @@ use super::policy::{self, Need};
 use super::{Election, Timers};
 use crate::raft::min_log_index::MinLogIndex;
 use crate::raft::network::endpoint::Endpoint;
-use crate::raft::network::leader_lease::is_quorum;
+use crate::raft::network::raft_endpoint::RaftEndpoint;
 use crate::raft::network::snapshot_files::SnapshotFiles;
+use crate::raft::raft_state_machine::StateMachine;
 use crate::raft::type_config::{SnapshotMeta, TypeConfig, Vote};
 use crate::seams::clock;
 
 /// Rejects vote requests while the replica relies on a leader. Rejects entries and snapshots as [`MinLogIndex`] says.
-pub struct TimersEndpoint<E> {
-    inner: E,
+pub struct TimersEndpoint {
+    inner: RaftEndpoint<StateMachine>,
     min_index: Arc<MinLogIndex>,
     timers: Arc<Timers>,
 }
 
-impl<E: Endpoint> TimersEndpoint<E> {
-    pub fn new(inner: E, min_index: MinLogIndex, timers: Arc<Timers>) -> Self {
+impl TimersEndpoint {
+    pub fn new(inner: RaftEndpoint<StateMachine>, min_index: MinLogIndex, timers: Arc<Timers>) -> Self {
         Self { inner, min_index: Arc::new(min_index), timers }
-    }
-
-    async fn rejection(&self) -> Result<VoteResponse<TypeConfig>, String> {
-        let response = self.timers.parts.raft.with_raft_state(|state| {
-            VoteResponse::new(*state.vote_ref(), state.log_ids.last().copied(), false)
-        });
-        response.await.map_err(|fatal| fatal.to_string())
     }
 }
 
 #[tonic::async_trait]
-impl<E: Endpoint> Endpoint for TimersEndpoint<E> {
+impl Endpoint for TimersEndpoint {
     fn append_stream(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
@@ -62,7 +56,7 @@ impl<E: Endpoint> Endpoint for TimersEndpoint<E> {
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, String> {
         if !self.timers.admits(&request) {
-            return self.rejection().await;
+            return self.inner.not_granted().await;
         }
         let response = self.inner.vote(request).await?;
         self.timers.record_message(|state, _| {
@@ -76,7 +70,11 @@ impl<E: Endpoint> Endpoint for TimersEndpoint<E> {
     }
 
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, String> {
-        if self.timers.admits(&request) { self.inner.pre_vote(request).await } else { self.rejection().await }
+        if self.timers.admits(&request) {
+            self.inner.pre_vote(request).await
+        } else {
+            self.inner.not_granted().await
+        }
     }
 
     async fn transfer_leader(
@@ -132,11 +130,9 @@ impl Timers {
         }
         if raft.leads {
             // The candidate has restarted or was isolated, and needs a heartbeat.
-            self.parts.heartbeats.forget(candidate.voted_for);
+            self.parts.signals.forget(candidate.voted_for);
             self.record_message(|_, _| ());
-            let responds = |voter| voter == self.parts.replica.0 || self.contact(&raft, voter).is_some();
-            return self.parts.lease.is_released(raft.term)
-                || !is_quorum(raft.membership.membership(), responds);
+            return self.parts.lease.is_released(raft.term) || !self.does_quorum_respond(&raft);
         }
         // A leader that campaigns for a later term has given up its role, unless a further message proves otherwise.
         if raft.leader == Some(candidate.voted_for) && candidate.term > raft.term {

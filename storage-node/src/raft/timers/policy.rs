@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::raft::Timing;
-use crate::raft::network::heartbeats::HeartbeatResponse;
 use crate::raft::network::liveness::{Contact, STARVED_TIMEOUT};
+use crate::raft::network::timer_signals::HeartbeatResponse;
 use crate::raft::type_config::LogId;
 
 /// The interval between the heartbeats of a hibernating leader.
