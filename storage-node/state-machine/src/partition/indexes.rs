@@ -20,18 +20,21 @@ use prost::Message;
 use proto::failure;
 use proto::v1::index_record::State;
 use proto::v1::{
-    BuildIndex, Failure, IndexRecord, IndexReport, Limit, OverLimit, Reason, TableSettings,
-    error_detail::Detail, index_status,
+    Failure, IndexRecord, IndexReport, Limit, OverLimit, Reason, TableSettings, error_detail::Detail,
+    index_status,
 };
 
+use self::build::MergeProgress;
 use super::descriptor::Descriptor;
-use super::overlay::{PendingItems, damaged};
+use super::overlay::PendingItems;
 use crate::engine::{Changes, StateError, StateResult, StateView};
 use crate::index::Definition;
 use crate::index::extract::{MAX_VALUES, Values, extract};
 use crate::index::value::{MAX_STRING_BYTES, Value};
 use crate::item::StoredItem;
 use crate::keys::{self, KeyRange};
+
+mod build;
 
 /// The item has more than one value in the index.
 pub const ENTRY_IS_ONE_OF_MANY: u8 = 1;
@@ -300,40 +303,6 @@ impl Indexes {
         self.changed = true;
     }
 
-    /// Continues a build with some of the existing items. The changes of earlier entries must have
-    /// been written, because the build iterates over the stored state.
-    pub fn build(&mut self, build: &BuildIndex, view: &PartitionView<'_>) -> StateResult<()> {
-        let group = self.group;
-        let building =
-            |kept: &&mut Index| kept.definition.id == build.index && kept.record.state() == State::Building;
-        let Some(kept) = self.list.iter_mut().find(building) else { return Ok(()) };
-        if view.descriptor.layout.is_moving() {
-            return Ok(());
-        }
-        kept.record.estimated_percent = kept.record.estimated_percent.max(build.estimated_percent);
-        match kept.walk(build, &mut self.pending, view)? {
-            Ok(true) => kept.record.set_state(State::Ready),
-            Ok(false) => {}
-            Err(why) => {
-                kept.record.set_state(State::Failed);
-                kept.record.failure = why;
-                self.pending.delete_index(build.index, view.descriptor);
-            }
-        }
-        self.pending.put_record(group, build.index, &kept.record);
-        self.changed = true;
-        Ok(())
-    }
-
-    /// Lets all builds begin again once the items have another layout. Their positions mean nothing there.
-    pub fn restart_builds(&mut self) {
-        for index in self.list.iter_mut().filter(|index| index.record.state() == State::Building) {
-            index.record = IndexRecord::default();
-            self.pending.put_record(self.group, index.definition.id, &index.record);
-            self.changed = true;
-        }
-    }
-
     /// The progress of each index, or `None` if nothing has changed since the last call.
     pub fn take_changed(&mut self, descriptor: &Descriptor) -> Option<Vec<IndexReport>> {
         let report = |kept: &Index| kept.report(descriptor);
@@ -359,31 +328,6 @@ impl Indexes {
     }
 }
 
-/// The progress of an index over two adjacent bucket ranges.
-trait MergeProgress {
-    /// Merges the progress for the upper range, which begins at bucket `from`. `upper` is `None` if
-    /// the upper partition does not know the index.
-    fn absorb(&mut self, upper: Option<&IndexRecord>, from: Bucket);
-}
-
-impl MergeProgress for IndexRecord {
-    fn absorb(&mut self, upper: Option<&IndexRecord>, from: Bucket) {
-        let begin = IndexRecord { begun: true, bucket: from.0.into(), ..IndexRecord::default() };
-        let upper = match upper {
-            Some(upper) if upper.begun || upper.state() != State::Building => upper.clone(),
-            _ => begin,
-        };
-        let items = self.items + upper.items;
-        match (self.state(), upper.state()) {
-            // Items of the upper range that are indexed already are indexed again, which changes
-            // nothing.
-            (State::Failed, _) | (State::Building, State::Building | State::Ready) => {}
-            (_, State::Failed) | (State::Ready, _) => *self = upper,
-        }
-        self.items = items;
-    }
-}
-
 impl Index {
     /// Whether the index must be maintained.
     fn is_active(&self) -> bool {
@@ -403,77 +347,6 @@ impl Index {
             failure: self.record.failure.clone(),
         }
     }
-
-    /// Continues the build. Returns whether it is complete, or why the index cannot be built.
-    fn walk(
-        &mut self,
-        build: &BuildIndex,
-        pending: &mut Pending,
-        view: &PartitionView<'_>,
-    ) -> StateResult<Result<bool, String>> {
-        let (definition, record) = (&self.definition, &mut self.record);
-        let table = view.descriptor.table;
-        let (mut items, mut bytes, before) = (0, 0, pending.bytes());
-        for bucket in view.descriptor.item_places().iter() {
-            // After a split, the stored position may be before or after this partition's buckets.
-            let number = u32::from(bucket.0);
-            if record.begun && number < record.bucket {
-                continue;
-            }
-            let mut range = keys::items_of(table, bucket);
-            if record.begun && number == record.bucket && !record.after.is_empty() {
-                range.start = [&keys::item(table, bucket, &record.after)[..], &[0]].concat().into();
-            } else {
-                (record.begun, record.bucket, record.after) = (true, number, Bytes::new());
-            }
-            let mut walk = view.state.iterate(&range, false)?;
-            while let Some((key, value)) = walk.current() {
-                if items == build.items || bytes + pending.bytes() - before >= build.bytes as usize {
-                    return Ok(Ok(false));
-                }
-                let key = Bytes::copy_from_slice(keys::user_key(key));
-                items += 1;
-                record.items += 1;
-                bytes += value.len();
-                let item = StoredItem::decode(Bytes::copy_from_slice(value))
-                    .map_err(|why| damaged(table, &key, &why))?;
-                if !item.is_due(view.clock_ms)
-                    && let Err(unfit) = index_existing_item(definition, pending, &key, &item, view)?
-                {
-                    return Ok(Err(unfit.build_failure(&key)));
-                }
-                record.after = key;
-                walk.advance()?;
-            }
-        }
-        Ok(Ok(true))
-    }
-}
-
-/// Adds an existing item to an index.
-fn index_existing_item(
-    definition: &Definition,
-    pending: &mut Pending,
-    key: &Bytes,
-    item: &StoredItem,
-    view: &PartitionView<'_>,
-) -> StateResult<Result<(), IndexViolation>> {
-    let bucket = view.descriptor.bucket_count.bucket_of_key(key);
-    let values = extract(&[definition], item.visible_value()).pop().unwrap_or_default();
-    if let Err(unfit) = pending.check(definition, bucket, key, &values, view)? {
-        return Ok(Err(unfit));
-    }
-    let table = view.descriptor.table;
-    for (value, entry) in entries(&values, item.expires_at_ms) {
-        pending.changes.put(keys::index_entry(table, bucket, definition.id, &value, key), entry);
-    }
-    if definition.unique {
-        for value in values.values.iter().filter(|value| !value.is_missing()) {
-            let claim = keys::index_claim(table, bucket, definition.id, partition_key(key), &value.encoded);
-            pending.claim(claim, Claim::Of(key.clone()));
-        }
-    }
-    Ok(Ok(()))
 }
 
 impl Pending {
@@ -602,22 +475,6 @@ impl IndexViolation {
                 failure::invalid(message)
             }
             Self::Clash(key) => proto::failure::unique_violation(name, key),
-        }
-    }
-
-    /// Why an existing item prevents the build of the index.
-    fn build_failure(&self, key: &Bytes) -> String {
-        let key = String::from_utf8_lossy(key);
-        match self {
-            Self::TooMany => format!("key {key:?} has more than {MAX_VALUES} values"),
-            Self::TooLong => {
-                format!(
-                    "the value of key {key:?} has more than {MAX_STRING_BYTES} bytes, too many to be unique"
-                )
-            }
-            Self::Clash(other) => {
-                format!("keys {key:?} and {:?} have the same value", String::from_utf8_lossy(other))
-            }
         }
     }
 }

@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 use proto::v1::query_request::Which;
 use proto::v1::{
-    BatchRequest, ClearRequest, CommandBatch, Configure, CopyRequest, DeleteRequest, IndexPageRequest,
-    IndexSettings, IndexType, Operation, PutRequest, ScanPageRequest, TxnRequest, command,
+    BatchRequest, BuildIndex, ClearRequest, CommandBatch, Configure, CopyRequest, DeleteRequest,
+    IndexPageRequest, IndexSettings, IndexType, Operation, PutRequest, ScanPageRequest, TxnRequest, command,
 };
 use proto::{OperationKind, ResultKind};
 
