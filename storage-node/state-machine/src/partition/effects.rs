@@ -44,15 +44,11 @@ impl PartitionState {
             return Ok(Some(CommandResult::EffectsRejected));
         };
         let mut collections = Vec::new();
-        for (mut write, bucket) in effects.writes.into_iter().zip(buckets) {
+        for (write, bucket) in effects.writes.into_iter().zip(buckets) {
             if Kind::try_from(write.kind).is_err() || ContentKind::try_from(write.content).is_err() {
                 return Ok(None);
             }
-            if write.is_delta {
-                write.value = self.value_after_delta(&write, bucket, state)?;
-            }
-            collections.extend(wake_count(&write).map(|count| (write.key.clone(), count)));
-            self.apply_write(write, bucket, state)?;
+            collections.extend(self.apply_write(write, bucket, state)?);
         }
         if let Some(clear) = &effects.clear {
             self.apply_clear(clear, effects.counter);
@@ -68,30 +64,27 @@ impl PartitionState {
         Ok(Some(CommandResult::EffectsApplied(collections)))
     }
 
-    fn value_after_delta(
-        &self,
-        write: &ItemWrite,
-        bucket: Bucket,
-        state: &dyn StateView,
-    ) -> StateResult<Bytes> {
-        let before = self.overlay.get(&write.key, bucket, &self.descriptor, state)?;
-        let value = before.and_then(|item| delta::apply(&item.value, &[&write.value]));
-        value.map(Bytes::from).ok_or_else(|| damaged(self.descriptor.table, &write.key, &BadItem::Damaged))
-    }
-
+    /// For a collection, returns its key and its [`wake_count`].
     fn apply_write(
         &mut self,
         mut write: ItemWrite,
         bucket: Bucket,
         state: &dyn StateView,
-    ) -> StateResult<()> {
+    ) -> StateResult<Option<(Bytes, u64)>> {
         let kind = write.kind();
         let has_indexes = self.indexes.has_active();
+        let needs_before = write.is_delta
+            || has_indexes
+            || self.history.keeps_before()
+            || matches!(kind, Kind::Renew | Kind::Touch);
         let before =
-            match has_indexes || self.history.keeps_before() || matches!(kind, Kind::Renew | Kind::Touch) {
-                true => self.overlay.get(&write.key, bucket, &self.descriptor, state)?,
-                false => None,
-            };
+            if needs_before { self.overlay.get(&write.key, bucket, &self.descriptor, state)? } else { None };
+        if write.is_delta {
+            let value = before.as_ref().and_then(|item| delta::apply(&item.value, &[&write.value]));
+            write.value =
+                value.ok_or_else(|| damaged(self.descriptor.table, &write.key, &BadItem::Damaged))?.into();
+        }
+        let collection = wake_count(&write).map(|count| (write.key.clone(), count));
         let ItemWrite { revision: version, expires_at_ms, .. } = write;
         let item = match kind {
             Kind::Put => {
@@ -119,7 +112,7 @@ impl PartitionState {
             self.record_change(&write, bucket, before, item.clone());
         }
         self.overlay.set(write.key, bucket, item);
-        Ok(())
+        Ok(collection)
     }
 
     fn update_pages_and_deadline(&mut self, write: &ItemWrite, bucket: Bucket, item: Option<&StoredItem>) {
