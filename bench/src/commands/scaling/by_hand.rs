@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The numbers of partitions that are tried. Writes cost less with fewer, and reads are more even with more.
 pub fn partition_counts(mix: Mix, nodes: usize) -> [usize; 2] {
     match mix {
-        Mix::Puts => [nodes.div_ceil(2), nodes],
+        Mix::Puts => [2 * nodes / 3, nodes],
         Mix::Gets => [nodes, 2 * nodes],
     }
 }

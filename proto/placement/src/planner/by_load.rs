@@ -106,7 +106,10 @@ pub(super) fn overloading(
     model: &CostModel<'_>,
 ) -> BTreeSet<PartitionId> {
     let (before, after) = (model.utilisation(current), model.utilisation(planned));
-    let ceiling = CALM.max(model.mean_utilisation(current, &model.weights(current)) * (1.0 + TOLERANCE));
+    let mean = model.mean_utilisation(current, &model.weights(current));
+    // A hot key raises the mean. The way back may then relieve a node that is below it.
+    let may_be_undone = is_better(&model.bottlenecks(current), &model.bottlenecks(planned), CALM, TOLERANCE);
+    let ceiling = if may_be_undone { CALM } else { CALM.max(mean * (1.0 + TOLERANCE)) };
     let is_overloaded = |node| after[node] > ceiling.max(before[node] * (1.0 + TOLERANCE / 2.0));
     let harms = |partition: &&DraftPartition| {
         let leader = partition.replicas.first().filter(|leader| partition.before.first() != Some(leader));

@@ -13,14 +13,16 @@ use crate::load::{LOAD_WINDOW_MS, Loads, ProcessorTime, Rate};
 
 /// The work of a write on the leader and on a follower. A read is 1. Decision 57 has the measurements.
 const LEADER_WRITE: f64 = 2.0;
-const FOLLOWER_WRITE: f64 = 0.7;
+const FOLLOWER_WRITE: f64 = 0.45;
 /// Each replica with many writes has its own log entries and messages. They cost this share of the mean work of
 /// a node.
-const REPLICA_OVERHEAD: f64 = 0.05;
+const REPLICA_OVERHEAD: f64 = 0.03;
 /// A read costs at most this processor time. A node that uses more does something else, such as a backup.
 const MAX_READ_SECONDS: f64 = 0.01;
 /// Other programs cannot take all processors from a node: it still gets this share of its limit.
 const MIN_CAPACITY: f64 = 0.25;
+/// Nodes on one machine wait for each other before its processors are full. They can use this share together.
+const SHARED_CAPACITY: f64 = 0.85;
 
 #[derive(Debug)]
 pub(super) struct CostModel<'a> {
@@ -57,7 +59,8 @@ impl<'a> CostModel<'a> {
             for (node, time) in &members {
                 (capacity[*node], used[*node]) = (time.limit.min(cores), time.used);
             }
-            machines.push((members.iter().map(|(node, _)| *node).collect(), cores));
+            let together = if members.len() > 1 { cores * SHARED_CAPACITY } else { cores };
+            machines.push((members.iter().map(|(node, _)| *node).collect(), together));
         }
         let mut model = Self { nodes, loads, capacity, used, machines, overhead: 0.0, seconds: 1.0 };
         model.overhead =

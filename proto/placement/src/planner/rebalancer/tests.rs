@@ -36,10 +36,12 @@ fn added_nodes_add_capacity_and_then_nothing_moves() {
         world.run(40);
         let of_three = world.capacity();
         assert_eq!(world.partitions(table).len(), 3);
-        for (nodes, at_least) in [(6, 1.95), (9, 2.7)] {
+        // With writes, the followers of six partitions fill three nodes.
+        let on_nine_nodes = if demand == WRITES { (6, 2.9) } else { (9, 2.7) };
+        for (partitions, at_least) in [(6, 1.95), on_nine_nodes] {
             world.add_nodes(&zones);
             world.run(40);
-            assert_eq!(world.partitions(table).len(), nodes, "{:?}", world.partitions(table));
+            assert_eq!(world.partitions(table).len(), partitions, "{:?}", world.partitions(table));
             assert!(
                 world.capacity() >= at_least * of_three,
                 "{}\n{}",
@@ -76,7 +78,7 @@ fn partitions_that_do_not_help_are_merged_after_nodes_have_left() {
     let mut world = World::new(&[""; 9]);
     let table = world.add_table(1, MIB, WRITES);
     world.run(2 * MINUTE);
-    assert_eq!(world.partitions(table).len(), 9);
+    assert_eq!(world.partitions(table).len(), 6);
     (4..=9).for_each(|number| world.cluster.set_state(number, NodeState::Draining));
     world.run(2 * MINUTE);
     assert_eq!(world.partitions(table).len(), 3);
@@ -98,7 +100,7 @@ fn a_split_that_does_not_raise_the_capacity_is_not_made() {
     let table = hot_key.add_table(1, MIB, Rate { reads: 10_000.0, writes: 0.0 });
     hot_key.demand.get_mut(&table).unwrap()[20] = READS;
     let mut one_machine = World::new(&[""; 6]);
-    one_machine.shared_cores = Some(1.6);
+    one_machine.shared_cores = Some(1.8);
     one_machine.add_table(1, MIB, WRITES);
     for mut world in [hot_key, one_machine] {
         assert_nothing_changes(&mut world, HOUR);
@@ -118,6 +120,19 @@ fn a_hot_key_does_not_keep_other_nodes_from_being_relieved() {
     let busy = world.add_table(1, MIB, Rate { reads: 9_500.0, writes: 0.0 });
     world.run(2 * MINUTE);
     assert_eq!((world.partitions(hot_key).len(), world.partitions(busy).len() > 1), (1, true));
+}
+
+#[test]
+fn leaders_do_not_move_back_and_forth_beside_a_hot_key() {
+    let mut world = World::new(&ZONES);
+    world.add_table(5, 0, IDLE);
+    for (partitions, reads, writes, hot_bucket) in [(5, 15_000.0, 3_000.0, 25), (1, 1e5, 0.0, 0)] {
+        let table = world.add_table(partitions, 3 * GIB, Rate { reads, writes });
+        world.demand.get_mut(&table).unwrap()[hot_bucket].reads *= 20.0;
+    }
+    world.add_nodes(&ZONES.repeat(2));
+    world.run(2 * HOUR);
+    assert_nothing_changes(&mut world, HOUR);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::planner::test_cluster::TestCluster;
 pub const BUCKETS: usize = 64;
 /// The processor time of a read, and of a write on the leader and on a follower. They differ from what the planner
 /// assumes.
-const SECONDS: [f64; 3] = [1e-4, 2.4e-4, 0.7e-4];
+const SECONDS: [f64; 3] = [1e-4, 2.4e-4, 0.6e-4];
 /// The time between two plans, and the same in a long run while nothing changes.
 const STEP_MS: [u64; 2] = [2_000, 30_000];
 
