@@ -192,8 +192,8 @@ func (t *Table) runOperations(
 	}
 	if slices.ContainsFunc(operations, func(operation Operation) bool { return operation.isWrite }) {
 		*retry = &wire.Retry{}
-		call.number(*retry)
-		defer t.core.sequences.end((*retry).Sequence)
+		call.number(*retry, len(operations))
+		defer t.core.sequences.end(call.ticket)
 	}
 	err := call.run(ctx, method, request, response)
 	return call.history, err

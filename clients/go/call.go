@@ -39,13 +39,15 @@ type call struct {
 	// Identifies a write. It is a part of the request, and each attempt updates it. Nil: the call has
 	// no sequence number.
 	retry  *wire.Retry
+	ticket ticket
 	effect effect
 	// 0: that of the client.
 	attemptTimeout time.Duration
 
-	started  time.Time
-	deadline time.Time
-	history  attemptHistory
+	started        time.Time
+	attemptStarted time.Time
+	deadline       time.Time
+	history        attemptHistory
 	// The node of the last attempt.
 	address string
 	// The leader that the last response named.
@@ -61,8 +63,8 @@ func (t *Table) unary(
 ) error {
 	call := t.newCall(key)
 	if retry != nil {
-		call.number(retry)
-		defer t.core.sequences.end(retry.Sequence)
+		call.number(retry, 1)
+		defer t.core.sequences.end(call.ticket)
 	}
 	return call.run(ctx, method, request, response)
 }
@@ -72,9 +74,11 @@ func (t *Table) newCall(key string) *call {
 }
 
 // number gives a write its sequence number.
-func (c *call) number(retry *wire.Retry) {
+func (c *call) number(retry *wire.Retry, operations int) {
 	c.retry, c.effect = retry, sequenced
-	retry.Client, retry.Sequence = c.sequences.client, c.sequences.begin()
+	c.ticket = c.sequences.begin(uint64(operations))
+	retry.Client = c.ticket.session.client
+	retry.Sequence = c.ticket.sequence
 }
 
 // run makes attempts until there is a result.
@@ -98,7 +102,7 @@ func (c *call) run(ctx context.Context, method string, request, response proto.M
 	for {
 		c.choose(ctx)
 		if c.retry != nil {
-			c.retry.LowestUnacknowledged = c.sequences.lowestInFlight()
+			c.retry.LowestUnacknowledged = c.sequences.lowestInFlight(c.ticket)
 			c.retry.Attempt = c.history.ambiguous
 			c.retry.AgeMs = uint64(time.Since(c.started).Milliseconds())
 		}
@@ -115,7 +119,8 @@ func (c *call) run(ctx context.Context, method string, request, response proto.M
 
 // choose sets the node for the next attempt.
 func (c *call) choose(ctx context.Context) {
-	current, last := c.freshMap(ctx, min(mapTimeout, cmp.Or(c.attemptTimeout, mapTimeout))), c.address
+	current, last := c.freshMap(ctx, min(mapTimeout, c.attemptTimeout)), c.address
+	c.attemptStarted = time.Now()
 	c.address, c.redirect = c.redirect, ""
 	if c.address == "" && c.hasKey {
 		leader := current.leaderOf(c.table, c.key)
@@ -130,6 +135,11 @@ func (c *call) choose(ctx context.Context) {
 
 // afterFailure returns when it is time for the next attempt, or the error if there will be none.
 func (c *call) afterFailure(ctx context.Context, failure attemptFailure) error {
+	if c.effect == readOnly {
+		// A read that is slow on all nodes must get through.
+		waited := min(time.Since(c.attemptStarted), c.attemptTimeout)
+		c.attemptTimeout = max(c.attemptTimeout, 2*waited)
+	}
 	c.history.record(failure)
 	c.learn(failure, ctx.Err() != nil)
 	decision := decide(c.effect, c.history, failure)
@@ -223,7 +233,7 @@ type stream struct {
 
 // open starts a stream and sends its first request. The caller must close it.
 func (c *core) open(
-	ctx context.Context, address, method string, request proto.Message,
+	ctx context.Context, address, method string, request proto.Message, timeout time.Duration,
 ) (*stream, *attemptFailure) {
 	connection, err := c.connections.use(address)
 	if err != nil {
@@ -233,7 +243,7 @@ func (c *core) open(
 	ctx, progress := withProgress(ctx)
 	opened := &stream{connections: c.connections, connection: connection, progress: progress, cancel: cancel}
 	// The node must accept the stream in time. The responses can take longer.
-	timer := time.AfterFunc(c.options.attemptTimeout, cancel)
+	timer := time.AfterFunc(timeout, cancel)
 	defer timer.Stop()
 	description := &grpc.StreamDesc{ServerStreams: true, ClientStreams: method == watchMethod}
 	opened.ClientStream, err = connection.NewStream(ctx, description, "/trilith.v1."+method)
@@ -271,7 +281,7 @@ func (c *core) readOne(
 ) *attemptFailure {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	opened, failure := c.open(ctx, address, method, request)
+	opened, failure := c.open(ctx, address, method, request, timeout)
 	if failure != nil {
 		return failure
 	}

@@ -229,8 +229,8 @@ func (l *Lock) renew(ctx context.Context, deadline time.Time) (bool, error) {
 	call := l.table.newCall(l.key)
 	// If a node hangs, there must be time left for another one.
 	call.attemptTimeout = min(call.options.attemptTimeout, l.ttl/3)
-	call.number(request.Retry)
-	defer call.sequences.end(request.Retry.Sequence)
+	call.number(request.Retry, 1)
+	defer call.sequences.end(call.ticket)
 	err := call.run(ctx, "KV/Modify", request, response)
 	return response.GetApplied(), err
 }

@@ -163,13 +163,13 @@ func (p *pages) next(ctx context.Context) (page, error) {
 		failure := (*attemptFailure)(nil)
 		if p.open == nil {
 			call.choose(ctx)
-			p.open, failure = p.core.open(ctx, call.address, p.method, p.request)
+			p.open, failure = p.core.open(ctx, call.address, p.method, p.request, call.attemptTimeout)
 			p.hasPage = false
 		}
 		if failure == nil {
 			page := p.newPage()
 			isEnd := false
-			failure, isEnd = p.open.receive(page, p.core.options.attemptTimeout)
+			failure, isEnd = p.open.receive(page, call.attemptTimeout)
 			switch {
 			case isEnd && (len(*p.cursor) == 0 || !p.hasPage):
 				return nil, nil
@@ -202,5 +202,11 @@ func (p *pages) close() {
 // response, because the caller decides how long it reads.
 func (c *core) newStreamCall() *call {
 	now := time.Now()
-	return &call{core: c, started: now, deadline: now.Add(c.options.deadline)}
+	return &call{
+		core:           c,
+		attemptTimeout: c.options.attemptTimeout,
+		started:        now,
+		attemptStarted: now,
+		deadline:       now.Add(c.options.deadline),
+	}
 }

@@ -188,7 +188,7 @@ func (w *Watch) next() error {
 		if w.open == nil {
 			call.choose(w.ctx)
 			request := &wire.WatchRequest{Request: &wire.WatchRequest_Begin{Begin: w.begin}}
-			w.open, failure = w.core.open(w.ctx, call.address, watchMethod, request)
+			w.open, failure = w.core.open(w.ctx, call.address, watchMethod, request, call.attemptTimeout)
 		}
 		if failure == nil {
 			var response *wire.WatchResponse

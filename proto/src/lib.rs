@@ -35,5 +35,8 @@ pub use reply::Reply;
 /// The DNS name in the certificates with which nodes and the operator connect to nodes.
 pub const PEER_NAME: &str = "peer.trilith";
 
+/// A partition stores this many responses for each client id. That is enough for the largest batch.
+pub const MAX_SESSION_RESPONSES: usize = 1024;
+
 /// The compiled descriptors of all services, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");

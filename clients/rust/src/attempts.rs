@@ -49,6 +49,9 @@ pub(crate) struct Attempts {
     ticket: Option<Ticket>,
     started: Instant,
     deadline: Instant,
+    attempt_started: Instant,
+    /// How long a node may take to respond.
+    attempt_timeout: Duration,
     history: AttemptHistory,
     /// The node of the last attempt.
     last_node: Option<Address>,
@@ -79,15 +82,28 @@ impl Attempt {
 
 impl Attempts {
     pub(crate) fn new(client: &Client, target: Target, effect: Effect, timeout: Duration) -> Self {
+        Self::of_batch(client, target, effect, timeout, 1)
+    }
+
+    /// For a call whose operations have a stored response each.
+    pub(crate) fn of_batch(
+        client: &Client,
+        target: Target,
+        effect: Effect,
+        timeout: Duration,
+        operations: usize,
+    ) -> Self {
         let started = Instant::now();
         let allowed = if effect == Effect::Sequenced { timeout.min(MAX_WRITE_AGE) } else { timeout };
         Self {
             core: Arc::clone(client.shared()),
             target,
             effect,
-            ticket: (effect == Effect::Sequenced).then(|| client.sequences().begin()),
+            ticket: (effect == Effect::Sequenced).then(|| client.sequences().begin(operations as u64)),
             started,
             deadline: started + allowed,
+            attempt_started: started,
+            attempt_timeout: client.shared().options.attempt_timeout,
             history: AttemptHistory::default(),
             last_node: None,
             redirect: None,
@@ -100,11 +116,11 @@ impl Attempts {
         let address = self.choose()?;
         let channel = self.core.channels.get(&address)?;
         self.last_node = Some(Address::clone(&address));
-        let left = self.remaining();
+        self.attempt_started = Instant::now();
         let timeout = match (self.effect, &self.target) {
             // A call that cannot be retried gains nothing from a shorter timeout.
-            (Effect::NotIdempotent, _) | (_, Target::Node(_)) => left,
-            _ => left.min(self.core.options.attempt_timeout),
+            (Effect::NotIdempotent, _) | (_, Target::Node(_)) => self.remaining(),
+            _ => self.attempt_timeout(),
         };
         let age = self.started.elapsed();
         let retry = self.ticket.as_ref().map(|ticket| ticket.retry(self.history.ambiguous, age));
@@ -114,6 +130,11 @@ impl Attempts {
     /// Handles a failed attempt. Returns when it is time for the next one, or the error if there
     /// will be none.
     pub(crate) async fn after_failure(&mut self, failure: &AttemptFailure) -> Result<(), Error> {
+        // A read that is slow on all nodes must get through.
+        if self.effect == Effect::ReadOnly {
+            let waited = self.attempt_started.elapsed().min(self.attempt_timeout);
+            self.attempt_timeout = self.attempt_timeout.max(waited * 2);
+        }
         self.history.record(failure);
         self.learn(failure).await;
         let delay = match retry::decide(self.effect, &self.history, failure) {
@@ -132,6 +153,11 @@ impl Attempts {
         }
         tokio::time::sleep(delay).await;
         Ok(())
+    }
+
+    /// The timeout of an attempt that starts now.
+    pub(crate) fn attempt_timeout(&self) -> Duration {
+        self.attempt_timeout.min(self.remaining())
     }
 
     /// The time until the deadline.

@@ -158,7 +158,8 @@ async fn run_request(
     operations: &[Operation],
     deadline: Duration,
 ) -> Vec<Result<OperationResult, Error>> {
-    let mut attempts = Attempts::new(client, target(table, operations), effect(operations), deadline);
+    let mut attempts =
+        Attempts::of_batch(client, target(table, operations), effect(operations), deadline, operations.len());
     let mut progress = Progress::new(operations);
     loop {
         let attempt = match attempts.next() {

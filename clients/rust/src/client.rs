@@ -74,10 +74,6 @@ impl Client {
     }
 
     /// The same client with its own sequence numbers.
-    ///
-    /// For each client id a partition stores about a thousand responses, starting with the oldest
-    /// write that may still be retried. If you run large batches in parallel, use a separate client
-    /// for each: then a slow batch does not push out the stored responses of the others.
     #[must_use]
     pub fn with_own_sequence(&self) -> Self {
         Self { sequences: Sequences::new_client(), ..self.clone() }

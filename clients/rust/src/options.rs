@@ -30,7 +30,7 @@ pub struct Options {
     /// The deadline of a call, including all its attempts. A call can set its own.
     pub deadline: Duration,
     /// The timeout of one attempt. After it another node is tried. A call that cannot be retried
-    /// gets its whole deadline.
+    /// gets its whole deadline. A read gets twice the time of its longest failed attempt, if that is more.
     pub attempt_timeout: Duration,
     /// The timeout for opening a connection.
     pub connect_timeout: Duration,

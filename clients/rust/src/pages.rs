@@ -119,8 +119,7 @@ impl<R: Paged> Pages<R> {
         let mut attempts = Attempts::new(&self.client, Target::Any, Effect::ReadOnly, self.deadline);
         loop {
             if let Some((address, pages)) = &mut self.open {
-                let timeout =
-                    if self.is_single { attempts.remaining() } else { core.options.attempt_timeout };
+                let timeout = if self.is_single { attempts.remaining() } else { attempts.attempt_timeout() };
                 let failure = match tokio::time::timeout(timeout, pages.message()).await {
                     Ok(Ok(Some(response))) => {
                         self.received_any = true;

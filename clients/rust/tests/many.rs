@@ -100,6 +100,19 @@ async fn a_scan_continues_after_a_lost_connection() {
 }
 
 #[tokio::test]
+async fn a_read_that_is_slower_than_the_attempt_timeout_succeeds() {
+    scripted::slow_clock();
+    let cluster = Cluster::of(1).await;
+    let table = cluster.simple_client(LONG_DEADLINE).await.table("");
+    table.batch(vec![put("k".into())]).await;
+    cluster.nodes[0].always(Step::RunAfter(scripted::quick().attempt_timeout * 4 / 3));
+    let scan = table.scan(ScanOptions::default()).items().map(Result::unwrap).count();
+    let (item, count) = tokio::join!(table.get("k"), scan);
+    assert!(item.unwrap().is_some());
+    assert_eq!(count, 1);
+}
+
+#[tokio::test]
 async fn a_limited_scan_ends_with_a_cursor_for_the_rest() {
     scripted::slow_clock();
     let cluster = Cluster::of(1).await;

@@ -25,6 +25,8 @@ use crate::store::Store;
 #[derive(Debug, Clone)]
 pub enum Step {
     Run,
+    /// Runs it after this time.
+    RunAfter(Duration),
     Reject(Failure),
     /// Returns this result without running it.
     Respond(Box<v1::Result>),
@@ -145,6 +147,10 @@ impl State {
         let step = scripted.or_else(|| self.default_step.lock().clone()).unwrap_or(Step::Run);
         match step {
             Step::Run => self.store.apply(operation),
+            Step::RunAfter(delay) => {
+                tokio::time::sleep(delay).await;
+                self.store.apply(operation)
+            }
             Step::Reject(failure) => failure.into(),
             Step::Respond(result) => *result,
             Step::DisconnectBefore => {

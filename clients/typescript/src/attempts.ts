@@ -24,7 +24,8 @@ export class Attempts {
   readonly history = new AttemptHistory();
   private readonly startedAt = performance.now();
   private readonly deadlineMs: number;
-  private readonly attemptTimeoutMs: number;
+  private attemptStartedAt = this.startedAt;
+  private attemptTimeoutMs: number;
   private readonly signal: AbortSignal | undefined;
   /** The node of the last attempt. */
   private node: string | undefined;
@@ -39,6 +40,8 @@ export class Attempts {
     options: CallOptions & { attemptTimeoutMs?: number },
     /** The key whose leader is called. Without it, any node is. */
     private readonly target?: { table: string; key: Buffer },
+    /** The number of responses that nodes store for this call. */
+    private readonly responses = 1,
   ) {
     const { deadlineMs = core.settings.deadlineMs, attemptTimeoutMs, signal } = options;
     this.deadlineMs = effect === 'sequenced' ? Math.min(deadlineMs, MAX_WRITE_AGE_MS) : deadlineMs;
@@ -54,13 +57,11 @@ export class Attempts {
     request: (retry: RetryMessage | undefined) => Request,
     check?: (response: Response) => AttemptFailure | undefined,
   ): Promise<Response> {
-    const { sequences } = this.core;
-    const sequence = this.effect === 'sequenced' ? sequences.begin() : undefined;
+    const ticket = this.effect === 'sequenced' ? this.core.sequences.begin(this.responses) : undefined;
     try {
       for (;;) {
         const connection = await this.connect();
-        const retry =
-          sequence === undefined ? undefined : sequences.retry(sequence, this.history.ambiguous, this.ageMs);
+        const retry = ticket?.session.retry(ticket.sequence, this.history.ambiguous, this.ageMs);
         const response = await this.send(connection, method, request(retry));
         const failure = response instanceof AttemptFailure ? response : check?.(response);
         if (failure === undefined) {
@@ -70,7 +71,7 @@ export class Attempts {
         await this.fail(failure, connection);
       }
     } finally {
-      if (sequence !== undefined) sequences.end(sequence);
+      ticket?.session.end(ticket.sequence);
     }
   }
 
@@ -86,6 +87,7 @@ export class Attempts {
       const refreshing = this.core.refreshMap();
       if (refreshing) await this.wait(Math.min(REFRESH_TIMEOUT_MS, this.remainingMs), refreshing);
       this.node = this.choose();
+      this.attemptStartedAt = performance.now();
       const opening = this.core.connections.get(this.node);
       const connection = opening instanceof Promise ? await this.wait(this.remainingMs, opening) : opening;
       this.throwIfCancelled();
@@ -100,6 +102,11 @@ export class Attempts {
   /** Handles a failed attempt. Returns when it is time for the next one, and throws if there will be none. */
   async fail(failure: AttemptFailure, connection?: Connection) {
     this.node = connection?.address ?? this.node;
+    if (this.effect === 'read_only') {
+      // A read that is slow on all nodes must get through.
+      const waitedMs = Math.min(performance.now() - this.attemptStartedAt, this.attemptTimeoutMs);
+      this.attemptTimeoutMs = Math.max(this.attemptTimeoutMs, 2 * waitedMs);
+    }
     this.history.record(failure);
     this.throwIfCancelled();
     this.learn(failure, connection);

@@ -78,7 +78,8 @@ async function runRequest(
   let partialFailures = 0;
 
   const target = { table, key: operations[0]!.key };
-  const attempts = new Attempts(core, hasWrites ? 'sequenced' : 'read_only', options, target);
+  const effect = hasWrites ? 'sequenced' : 'read_only';
+  const attempts = new Attempts(core, effect, options, target, operations.length);
   let error: TrilithError = new UnavailableError('the node returned no result');
   try {
     await attempts.unary(

@@ -244,11 +244,11 @@ pub struct GetResponse {
 /// Identifies a write, so that it is applied only once even if it is sent several times.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Retry {
-    /// The client id: 16 random bytes that the client chose when it started. Two processes must not
-    /// share it, also after a fork.
+    /// The client id: 16 random bytes that the client chose. A busy client has several. Two processes
+    /// must not share one, also after a fork.
     #[prost(bytes = "bytes", tag = "1")]
     pub client: ::prost::bytes::Bytes,
-    /// The sequence number. It increases by one with each write of the client.
+    /// The sequence number. It increases with each write that has this client id.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
     /// The client will not retry writes with a lower sequence number.

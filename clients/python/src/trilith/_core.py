@@ -150,6 +150,7 @@ class Attempts:
         self._effect = effect
         self._table, self._key = table, key
         self._started = time.monotonic()
+        self._attempt_started = self._started
         allowed = min(deadline, _MAX_WRITE_AGE) if effect == "sequenced" else deadline
         # A call that cannot be repeated gains nothing from a shorter timeout.
         self.attempt_timeout = deadline if effect == "not_idempotent" else core.settings.attempt_timeout
@@ -168,14 +169,16 @@ class Attempts:
         `failure_in` returns the failure in a response, if the request should be repeated.
         """
         sequences = self._core.sequences
-        sequence = sequences.begin() if self._effect == "sequenced" else None
+        responses = len(request.operations) if method is BATCH else 1
+        ticket = sequences.begin(responses) if self._effect == "sequenced" else None
         try:
             while True:
                 node = yield from self.next_node()
-                if sequence is not None:
+                if ticket is not None:
                     retry = request.retry
-                    retry.client, retry.sequence = sequences.client, sequence
-                    retry.lowest_unacknowledged = sequences.lowest_unacknowledged()
+                    retry.client = ticket.session.client
+                    retry.sequence = ticket.sequence
+                    retry.lowest_unacknowledged = sequences.lowest_unacknowledged(ticket.session)
                     retry.attempt = self.history.ambiguous
                     retry.age_ms = int((time.monotonic() - self._started) * 1000)
                 outcome = yield from self._throttled(Send(node, method, request, self.timeout()))
@@ -187,8 +190,8 @@ class Attempts:
                     return outcome
                 yield from self.after_failure(failure)
         finally:
-            if sequence is not None:
-                sequences.end(sequence)
+            if ticket is not None:
+                sequences.end(ticket)
 
     def timeout(self) -> float:
         """The timeout of the next attempt."""
@@ -201,6 +204,7 @@ class Attempts:
         if self.timeout() <= 0:
             failure = Failure("not_sent", "the deadline was over before the request was sent")
             raise final_error(self._effect, self.history, failure)
+        self._attempt_started = time.monotonic()
         cluster = self._core.cluster
         node, self._redirect = self._redirect, None
         if node is None and self._key is not None:
@@ -212,6 +216,10 @@ class Attempts:
 
     def after_failure(self, failure: Failure) -> Steps[None]:
         """Waits until it is time for the next attempt. Raises the error if there will be none."""
+        if self._effect == "read_only":
+            # A read that is slow on all nodes must get through.
+            waited = min(time.monotonic() - self._attempt_started, self.attempt_timeout)
+            self.attempt_timeout = max(self.attempt_timeout, 2 * waited)
         self.history.record(failure)
         self._learn(failure)
         decision = decide(self._effect, self.history, failure)

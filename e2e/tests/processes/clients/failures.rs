@@ -6,7 +6,7 @@ use anyhow::ensure;
 use e2e::driver::Driver;
 use e2e::{TIMEOUT, limit, until};
 use proto::v1::{Reason, WrongEpoch};
-use proto::{OperationKind, failure};
+use proto::{MAX_SESSION_RESPONSES, OperationKind, failure};
 use scripted::{Cluster, Step};
 use serde_json::{Value, json};
 
@@ -147,7 +147,58 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     // The first call loads the code of the client.
     ensure!(client.driver.call(call("get")).await?.is_err(), "{} reads without a node", client.name);
     client.fails(&["Unavailable"], &["Unavailable"]).await?;
-    client.driver.finish().await
+    client.driver.finish().await?;
+    slow_reads_succeed(language).await?;
+    a_slow_write_keeps_its_response(language, &without_timeouts).await
+}
+
+async fn slow_reads_succeed(language: &Language) -> anyhow::Result<()> {
+    let environment = [
+        ("TRILITH_DRIVER_DEADLINE_MS", TIMEOUT.as_millis().to_string()),
+        ("TRILITH_DRIVER_ATTEMPT_MS", ATTEMPT_TIMEOUT.as_millis().to_string()),
+    ];
+    let cluster = Cluster::of(1).await;
+    let node = &cluster.nodes[0];
+    let Client { name, driver } = Client::start(language, &node.address(), &environment).await?;
+    driver.call(call("put")).await??;
+    node.always(Step::RunAfter(ATTEMPT_TIMEOUT * 3 / 2));
+    let item = driver.call(call("get")).await??;
+    let items = driver.call(json!({ "op": "scan", "table": "t" })).await??;
+    ensure!(item["value"] == "v" && items[0]["key"] == "k", "{name} reads {item} and {items}");
+    driver.finish().await
+}
+
+/// Batches that overtake a write must not exceed the responses that its session stores.
+async fn a_slow_write_keeps_its_response(
+    language: &Language,
+    environment: &[(&str, String)],
+) -> anyhow::Result<()> {
+    let cluster = Cluster::of(1).await;
+    let node = &cluster.nodes[0];
+    let Client { name, driver } = Client::start(language, &node.address(), environment).await?;
+    node.script([Step::Hang]);
+    let mut slow = driver.begin(call("put")).await?;
+    until("the slow write arrives", async || {
+        ensure!(node.retries().len() == 1);
+        Ok(())
+    })
+    .await?;
+    let put = |number| json!({ "op": "put", "key": format!("{{a}}{number}"), "value": "v" });
+    let operations: Vec<_> = (0..MAX_SESSION_RESPONSES / 2).map(put).collect();
+    for _ in 0..3 {
+        driver.call(json!({ "op": "batch", "table": "t", "operations": operations })).await??;
+    }
+    node.cut();
+    slow.result().await??;
+    let retries = node.retries();
+    let in_first_session: Vec<_> = retries.iter().map(|retry| retry.client == retries[0].client).collect();
+    ensure!(in_first_session == [true, true, false, false, true], "{name} sends {retries:?}");
+    ensure!(retries[2].client == retries[3].client, "{name} begins a session without need");
+    ensure!(
+        retries.iter().all(|retry| retry.lowest_unacknowledged <= retry.sequence),
+        "{name} sends {retries:?}"
+    );
+    driver.finish().await
 }
 
 struct Client<'a> {

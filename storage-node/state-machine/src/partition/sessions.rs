@@ -26,6 +26,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::PartitionId;
 use prost::Message;
+use proto::MAX_SESSION_RESPONSES;
 use proto::v1::{
     Failure, OutcomeUnknown, Reason, Result as OperationResult, Retry, Session, StoredResponse,
     error_detail::Detail,
@@ -42,8 +43,6 @@ pub const SESSION_TTL_MS: u64 = 10 * 60 * 1000;
 /// Clients retry a write for at most this long.
 pub const MAX_RETRY_AGE_MS: u64 = 5 * 60 * 1000;
 const MAX_SESSIONS: usize = 10_000;
-/// Enough for the responses of the largest batch.
-const MAX_RESPONSES: usize = 1024;
 /// Limit on the applied writes of which only the fingerprint is stored. Beyond it, the outcome of
 /// writes as old as the oldest of them is unknown.
 const MAX_APPLIED_WRITES: usize = 4096;
@@ -322,7 +321,7 @@ impl ClientSession {
     fn enforce_limits(&mut self, has_large_response: bool) {
         let sizes = self.responses.values().map(|(_, response)| response.len());
         let mut bytes: usize = if has_large_response { sizes.sum() } else { 0 };
-        while (self.responses.len() > MAX_RESPONSES || bytes > MAX_SESSION_BYTES)
+        while (self.responses.len() > MAX_SESSION_RESPONSES || bytes > MAX_SESSION_BYTES)
             && let Some((write, (fingerprint, response))) = self.responses.pop_first()
         {
             bytes = bytes.saturating_sub(response.len());

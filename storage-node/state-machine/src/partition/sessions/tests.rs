@@ -51,7 +51,7 @@ fn another_write_under_the_same_number_is_rejected() {
         assert_eq!(sessions.judge(&one_of_several(8, attempt), 1000), Verdict::Reused);
     }
     // Also when only its fingerprint is left.
-    for sequence in 2..=MAX_RESPONSES as u64 + 1 {
+    for sequence in 2..=MAX_SESSION_RESPONSES as u64 + 1 {
         sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     let sessions = reloaded(&mut sessions);
@@ -104,7 +104,7 @@ fn an_acknowledged_write_is_never_applied_again() {
 fn a_write_with_a_dropped_response_is_unknown_and_not_applied_again() {
     let mut sessions = Sessions::default();
     // The first attempt arrives late, and again after its retry.
-    for sequence in (2..=MAX_RESPONSES as u64 + 2).filter(|sequence| *sequence != 5) {
+    for sequence in (2..=MAX_SESSION_RESPONSES as u64 + 2).filter(|sequence| *sequence != 5) {
         sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Apply);
@@ -115,7 +115,7 @@ fn a_write_with_a_dropped_response_is_unknown_and_not_applied_again() {
         assert_eq!(sessions.judge(&write(2, attempt), 1000), Verdict::AlreadyApplied(response(2)));
         assert_eq!(sessions.judge(&write(5, attempt), 1000), Verdict::Apply, "it was never applied");
     }
-    for sequence in 10_000..10_000 + (MAX_RESPONSES + MAX_APPLIED_WRITES) as u64 {
+    for sequence in 10_000..10_000 + (MAX_SESSION_RESPONSES + MAX_APPLIED_WRITES) as u64 {
         sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     for sequence in [1, 2, 5] {

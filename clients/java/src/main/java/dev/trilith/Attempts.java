@@ -28,11 +28,13 @@ final class Attempts {
     private final String table;
     private final ByteString key;
     private final Effect effect;
-    private final long sequence;
+    /** Null unless the call is sequenced. */
+    private final Sequences.Ticket ticket;
     private final long started = System.nanoTime();
     private final long allowedNanos;
-    private final Duration attemptTimeout;
     private final History history = new History();
+    private long attemptStarted = started;
+    private Duration attemptTimeout;
     /** The node of the last attempt. */
     private String lastNode;
     /** The leader that the last response named. */
@@ -44,11 +46,16 @@ final class Attempts {
 
     /** A call for the leader of a key, or for any node if the key is null. */
     Attempts(AsyncTable table, ByteString key, Effect effect, Duration deadline) {
+        this(table, key, effect, deadline, 1);
+    }
+
+    /** A call whose operations have a stored response each. */
+    Attempts(AsyncTable table, ByteString key, Effect effect, Duration deadline, int operations) {
         cluster = table.cluster;
         this.table = table.name;
         this.key = key;
         this.effect = effect;
-        sequence = effect == Effect.SEQUENCED ? cluster.sequences.begin() : 0;
+        ticket = effect == Effect.SEQUENCED ? cluster.sequences.begin(operations) : null;
         allowedNanos = (effect == Effect.SEQUENCED ? min(deadline, MAX_WRITE_AGE) : deadline).toNanos();
         // After a timeout, a call that is not idempotent has no other attempt.
         attemptTimeout = effect == Effect.NOT_IDEMPOTENT ? deadline : table.attemptTimeout;
@@ -130,10 +137,11 @@ final class Attempts {
         if (isCancelled) {
             throw new CancellationException();
         }
+        attemptStarted = System.nanoTime();
         Kv.Retry retry = null;
-        if (sequence > 0) {
+        if (ticket != null) {
             long age = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - started);
-            retry = cluster.sequences.retry(sequence, history.ambiguous(), age);
+            retry = cluster.sequences.retry(ticket, history.ambiguous(), age);
         }
         Attempt<Q, R> attempt = cluster.send(node, method, request.apply(retry), timeoutMillis);
         current = attempt;
@@ -147,6 +155,12 @@ final class Attempts {
     CompletableFuture<Void> afterFailure(Attempt<?, ?> attempt, Failure failure) {
         if (!isCancelled) {
             cluster.learn(attempt, failure);
+        }
+        if (effect == Effect.READ_ONLY) {
+            // A read that is slow on all nodes must get through.
+            Duration waited = min(Duration.ofNanos(System.nanoTime() - attemptStarted), attemptTimeout);
+            Duration doubled = waited.multipliedBy(2);
+            attemptTimeout = doubled.compareTo(attemptTimeout) > 0 ? doubled : attemptTimeout;
         }
         return afterFailure(attempt.address, failure);
     }
@@ -179,8 +193,8 @@ final class Attempts {
                 attempt.cancel();
             }
         }
-        if (sequence > 0) {
-            cluster.sequences.end(sequence);
+        if (ticket != null) {
+            cluster.sequences.end(ticket);
         }
     }
 

@@ -95,7 +95,7 @@ final class Batch {
 
     private CompletableFuture<Void> send(List<Integer> part, int round, Repetition again) {
         List<Operation> sent = part.stream().map(operations::get).toList();
-        var attempts = new Attempts(table, sent.get(0).key, Effect.of(isWrite(sent)), remaining());
+        var attempts = new Attempts(table, sent.get(0).key, Effect.of(isWrite(sent)), remaining(), sent.size());
         current = attempts;
         var call = attempts.run(KVGrpc.getBatchMethod(), retry -> request(table.name, sent, false, retry));
         return call.handle((response, error) -> {
