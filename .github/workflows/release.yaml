@@ -49,11 +49,11 @@ jobs:
           go-version-file: clients/go/go.mod
           cache: false
       - name: Install Rust
-        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,llvm-tools,rustfmt
       - name: Allow user namespaces, in which buildah runs the images
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make verify test
-      - run: make release
+      - run: make release PGO=yes
         env:
           REGISTRY: ${{ steps.names.outputs.registry }}
           SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
