@@ -177,7 +177,8 @@ async fn a_slow_write_keeps_its_response(
     let node = &cluster.nodes[0];
     let Client { name, driver } = Client::start(language, &node.address(), environment).await?;
     node.script([Step::Hang]);
-    let mut slow = driver.begin(call("put")).await?;
+    // The two APIs of a language may be separate clients, so all calls use the same one.
+    let mut slow = driver.begin(json!({ "op": "put", "key": "k", "value": "v", "async": true })).await?;
     until("the slow write arrives", async || {
         ensure!(node.retries().len() == 1);
         Ok(())
@@ -186,7 +187,7 @@ async fn a_slow_write_keeps_its_response(
     let put = |number| json!({ "op": "put", "key": format!("{{a}}{number}"), "value": "v" });
     let operations: Vec<_> = (0..MAX_SESSION_RESPONSES / 2).map(put).collect();
     for _ in 0..3 {
-        driver.call(json!({ "op": "batch", "table": "t", "operations": operations })).await??;
+        driver.call(json!({ "op": "batch", "operations": operations, "async": true })).await??;
     }
     node.cut();
     slow.result().await??;
