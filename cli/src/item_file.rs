@@ -1,12 +1,11 @@
 //! Files of items, written by `trilith export` and read by `trilith import`.
 //!
 //! ```text
-//!   item ──▶ ItemWriter ──▶ bytes      in three formats: json_lines, csv, binary
+//!   item ──▶ ItemWriter ──▶ bytes      in four formats: json_lines, csv, binary, rdb
 //!   bytes ──▶ ItemReader ──▶ item and its position
 //! ```
 //!
-//! `trilith import` also reads the RDB files of Redis, with `rdb`. A collection consists of one or
-//! more items: see `part`.
+//! A collection consists of one or more items: see `part`.
 //!
 //! This module does not access clusters. Start with `json_lines`, the shortest format.
 
@@ -25,10 +24,10 @@ use self::binary::{BlockReader, BlockWriter};
 pub use self::csv::ChosenColumns;
 use self::csv::{CsvReader, CsvWriter};
 use self::json_lines::{JsonLineReader, JsonLineWriter};
-pub use self::part::{COLLECTION_TYPES, Element, Part, PartBuilder, collection_type};
-pub use self::position::{Location, Position, ReadError, show_key};
+pub use self::part::{COLLECTION_TYPES, Element, Part, PartBuilder, collection_type, redis_type};
+pub use self::position::{Location, Omission, Position, ReadError, show_key};
 pub use self::rdb::DumpReader;
-use self::rdb::RdbReader;
+use self::rdb::{RdbReader, RdbWriter};
 
 mod binary;
 mod csv;
@@ -59,6 +58,8 @@ pub enum FileFormat {
     Csv,
     /// Blocks with checksums, the smallest and fastest format.
     Binary,
+    /// The format of Redis and Valkey.
+    Rdb,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,8 +71,19 @@ pub struct FileItem {
     pub content: ContentKind,
     /// The TTL, counted from the time of the import. `None` means the default of the table.
     pub ttl_ms: Option<u64>,
+    /// The deadline in milliseconds since 1970. Redis and its files have it in place of the TTL.
+    pub expires_at_ms: Option<u64>,
     /// Present for a collection.
     pub part: Option<Part>,
+}
+
+/// What is read of a file.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// Of a CSV file.
+    pub columns: Option<ChosenColumns>,
+    /// Of an RDB file.
+    pub database: u64,
 }
 
 /// Reads the items of a file in order.
@@ -101,6 +113,14 @@ pub trait ItemWriter: Send {
 
     /// Writes all buffered items and the end of the file.
     fn finish(&mut self, out: &mut Vec<u8>);
+
+    /// Begins the items of a Redis database, in a format that has several.
+    fn select(&mut self, _database: u64, _out: &mut Vec<u8>) {}
+
+    /// Fails if an item so far could not be encoded.
+    fn check(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl FileFormat {
@@ -114,13 +134,14 @@ impl FileFormat {
             "jsonl" | "ndjson" => Some(Self::Jsonl),
             "csv" => Some(Self::Csv),
             "trilith" => Some(Self::Binary),
+            "rdb" => Some(Self::Rdb),
             _ => None,
         }
     }
 
     /// Whether positions in the file are line numbers.
     pub fn has_lines(self) -> bool {
-        self != Self::Binary
+        matches!(self, Self::Jsonl | Self::Csv)
     }
 
     /// Whether the format can hold collections.
@@ -133,6 +154,7 @@ impl FileFormat {
         match self {
             Self::Jsonl | Self::Csv => Location::Line(place.number),
             Self::Binary => Location::Block(place.offset),
+            Self::Rdb => Location::Byte(place.offset),
         }
     }
 
@@ -142,29 +164,32 @@ impl FileFormat {
             Self::Jsonl => Box::new(JsonLineWriter),
             Self::Csv => Box::new(CsvWriter),
             Self::Binary => Box::new(BlockWriter::after(items)),
+            Self::Rdb => Box::new(RdbWriter::default()),
         }
     }
 
-    /// Creates a reader for a file, from its beginning or from a position. Only CSV has columns to
-    /// choose.
+    /// Creates a reader for a file, from its beginning or from a position.
     pub fn read_file(
         self,
         mut file: File,
         from: Option<Position>,
-        columns: Option<&ChosenColumns>,
+        selection: &Selection,
     ) -> Result<Box<dyn ItemReader>, ReadError> {
         file.seek(SeekFrom::Start(0))?;
         let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, file);
         Ok(match (self, from) {
-            (_, None) => return self.read_stream(input, columns),
+            (_, None) => return self.read_stream(input, selection),
             (Self::Jsonl, Some(from)) => {
                 input.seek(SeekFrom::Start(from.offset))?;
                 Box::new(JsonLineReader::at(input, from))
             }
             (Self::Csv, Some(from)) => {
-                let mut reader = CsvReader::begin(input, columns)?;
+                let mut reader = CsvReader::begin(input, selection.columns.as_ref())?;
                 reader.seek_to(from)?;
                 Box::new(reader)
+            }
+            (Self::Rdb, from) => {
+                Box::new(RdbReader::begin(input, selection.database, from, SystemTime::now)?)
             }
             (Self::Binary, Some(from)) => {
                 let mut reader = BlockReader::begin(input)?;
@@ -178,32 +203,25 @@ impl FileFormat {
     pub fn read_stream(
         self,
         input: impl BufRead + Send + 'static,
-        columns: Option<&ChosenColumns>,
+        selection: &Selection,
     ) -> Result<Box<dyn ItemReader>, ReadError> {
         Ok(match self {
             Self::Jsonl => Box::new(JsonLineReader::at(input, Position::FIRST)),
-            Self::Csv => Box::new(CsvReader::begin(input, columns)?),
+            Self::Csv => Box::new(CsvReader::begin(input, selection.columns.as_ref())?),
             Self::Binary => Box::new(BlockReader::begin(input)?),
+            Self::Rdb => Box::new(RdbReader::begin(input, selection.database, None, SystemTime::now)?),
         })
     }
 
     /// Creates a reader for standard input.
-    pub fn read_standard_input(
-        self,
-        columns: Option<&ChosenColumns>,
-    ) -> Result<Box<dyn ItemReader>, ReadError> {
-        self.read_stream(BufReader::with_capacity(READ_BUFFER_BYTES, io::stdin()), columns)
+    pub fn read_standard_input(self, selection: &Selection) -> Result<Box<dyn ItemReader>, ReadError> {
+        self.read_stream(BufReader::with_capacity(READ_BUFFER_BYTES, io::stdin()), selection)
     }
 }
 
-/// Creates a reader for the keys in a database of an RDB file, from its beginning or from a position.
-pub fn read_rdb(
-    file: impl Read + Send + 'static,
-    database: u64,
-    from: Option<Position>,
-) -> Result<Box<dyn ItemReader>, ReadError> {
-    let input = BufReader::with_capacity(READ_BUFFER_BYTES, file);
-    Ok(Box::new(RdbReader::begin(input, database, from, SystemTime::now)?))
+/// The databases of an RDB file that have keys. It reads the whole file, and verifies the checksum.
+pub fn databases_of_rdb(file: impl Read + Send) -> Result<Vec<u64>, ReadError> {
+    RdbReader::begin(BufReader::with_capacity(READ_BUFFER_BYTES, file), 0, None, SystemTime::now)?.databases()
 }
 
 impl FileItem {
@@ -233,14 +251,22 @@ impl FileItem {
     pub fn into_put(self, condition: Option<Condition>) -> Operation {
         // An item that expired while it was exported expires immediately.
         let ttl = self.ttl_ms.map(|ttl| Duration::from_millis(ttl.max(1)));
-        Operation::put(self.key, self.value, PutOptions { ttl, condition, content: self.content })
+        let expires_at = self.expires_at_ms.map(|time| SystemTime::UNIX_EPOCH + Duration::from_millis(time));
+        Operation::put(self.key, self.value, PutOptions { ttl, expires_at, condition, content: self.content })
     }
 }
 
 impl From<Item> for FileItem {
     fn from(item: Item) -> Self {
         let content = item.content();
-        Self { key: item.key, value: item.value, content, ttl_ms: item.ttl_ms, part: None }
+        Self {
+            key: item.key,
+            value: item.value,
+            content,
+            ttl_ms: item.ttl_ms,
+            expires_at_ms: item.expires_at_ms,
+            part: None,
+        }
     }
 }
 

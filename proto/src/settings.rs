@@ -125,6 +125,9 @@ macro_rules! settings {
                 Restart connection_idle_timeout: Time = "0s";
                 /// Whether Redis clients may run Lua scripts.
                 Live scripts: Switch = "on";
+                /// The keyspace notifications that subscribers get, with the flags of Redis. `CONFIG SET
+                /// notify-keyspace-events` changes it too.
+                Live notify_keyspace_events: OrOff<EventFlags> = "AKE";
             }
             Storage {
                 /// The memory limit of this node. All caches and buffers whose size is not set individually

@@ -1,17 +1,22 @@
-//! Publish and subscribe. Messages are sent to all nodes, and are never stored.
+//! Publish and subscribe.
 //!
 //! ```text
-//!   publisher ─▶ Broadcast ─┬──────────────────────────────▶ Channels ─▶ Inbox of each subscriber
-//!                           └─▶ SendQueue for each other node ─▶ its Channels ─▶ …
+//!   PUBLISH ─▶ Broadcast ─▶ SendQueue for each node ─┬─▶ Channels ─▶ Inbox of each subscriber
+//!   script ──▶ log ─▶ history ─▶ watch on each node ─┘      │
+//!      └────── counts ◀── RemoteSubscribers ◀── reports ────┘
 //! ```
 //!
 //! A subscriber that may have missed a message is disconnected. See docs/internals/decisions/0073.
 
 mod broadcast;
 mod channels;
+mod committed;
 mod pattern_index;
+mod remote_subscribers;
 mod send_queue;
+mod subscriber_reports;
 
 pub use broadcast::Broadcast;
 pub use channels::{Channels, Inbox, Message, Subscriber};
+pub use committed::{CommittedMessages, MessageWatch};
 pub use pattern_index::TooManyPatterns;

@@ -16,6 +16,16 @@
 
 pub mod partition_watch;
 pub mod remote;
+pub mod shared;
 pub mod table;
 
 pub use table::Watch;
+
+/// What a watch reads from the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    /// The changes that match its interests. The table must record them.
+    Changes,
+    /// The messages of scripts and transactions, which all tables record.
+    Messages,
+}

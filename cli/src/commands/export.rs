@@ -12,9 +12,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use clap::Args;
+use placement::TableName;
+use proto::v1::ListTablesRequest;
 use serde_json::json;
-use tokio::sync::mpsc;
-use trilith_client::{Error, Page, Scan, ScanOptions};
+use trilith_client::{ScanOptions, Table};
 use units::show_bytes;
 
 use self::exporter::Exporter;
@@ -33,16 +34,15 @@ mod collection;
 mod exporter;
 mod target;
 
-/// The number of prefetched pages. By default, a page has at most 4 MiB.
-const PREFETCHED_PAGES: usize = 4;
-
 const EXAMPLES: &str = "\
 Items are in key order. `trilith import` restores them with their content kind and remaining TTL. Each page
 is a linearizable read of every partition at the time that it is read. Writes during the export may or may
 not be included.
 
-Collections need the format jsonl or binary. One of up to 4 MiB is read at one moment. If a larger one changes
+Collections do not fit into CSV. One of up to 4 MiB is read at one moment. If a larger one changes
 while it is read, the export says so, or fails if it is a list.
+
+An RDB file is for Redis 7.0 or later, or Valkey. Without --table, it has all of the databases 0 to 15.
 
 The export writes to FILE.partial and renames it to FILE when it is complete. An existing FILE is replaced.
 If the export is interrupted, --resume continues at the last checkpoint, which is in FILE.progress.
@@ -52,6 +52,7 @@ Examples:
   trilith export users.csv --prefix user:
   trilith export all.trilith                             # binary: smallest, with checksums
   trilith export all.trilith --resume                    # after Ctrl-C, or an error of the cluster
+  trilith export dump.rdb                                # for Redis or Valkey
   trilith export - | gzip > all.jsonl.gz";
 
 /// Export a table to a file.
@@ -60,7 +61,7 @@ Examples:
 pub struct Export {
     /// The file; - for standard output.
     file: PathBuf,
-    /// The file format. The default follows from the extension: .jsonl, .ndjson, .csv or .trilith.
+    /// The file format. The default follows from the extension: .jsonl, .ndjson, .csv, .trilith or .rdb.
     /// Standard output is jsonl.
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
@@ -79,19 +80,18 @@ impl Export {
     /// Exports the table.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let format = self.format.or_else(|| FileFormat::from_extension(&self.file)).ok_or_else(|| {
-            UsageError("unknown file extension: set --format to jsonl, csv or binary".to_owned())
+            UsageError("unknown file extension: set --format to jsonl, csv, binary or rdb".to_owned())
         })?;
         let to_output = self.file == Path::new("-");
         if to_output && self.resume {
             return Err(UsageError("--resume requires a file".to_owned()).into());
         }
-        let table = global.connect_with_map_watch().await?.table(&global.table);
-        let prefix = self.prefix.map(bytes).unwrap_or_default();
-        if !to_output && !self.resume {
-            // Check that the table can be read before the files of an earlier export are removed.
-            let one = ScanOptions { limit: Some(1), keys_only: true, ..ScanOptions::default() };
-            table.scan(one).next_page().await.transpose()?;
+        if format == FileFormat::Rdb && self.resume {
+            return Err(UsageError("an export as RDB cannot be resumed: repeat it".to_owned()).into());
         }
+        let prefix = self.prefix.map(bytes).unwrap_or_default();
+        // This comes before the files of an earlier export are removed.
+        let tables = tables(format, &prefix, global).await?;
         let from_beginning = ExportPosition {
             table: global.table.clone(),
             format,
@@ -105,12 +105,9 @@ impl Export {
             (false, true) => Target::reopen(&self.file, &from_beginning)?,
         };
         let interrupt = Interrupt::listen()?;
-        let options =
-            ScanOptions { prefix: at.prefix.clone(), cursor: at.cursor.clone(), ..ScanOptions::default() };
-        let pages = prefetch(table.scan(options));
         let (started, before) = (Instant::now(), at.items);
-        let mut copy = Exporter::begin(table, target, at, Progress::new(self.progress));
-        let is_complete = match copy.run(pages, interrupt).await {
+        let mut copy = Exporter::begin(target, at, Progress::new(self.progress));
+        let is_complete = match copy.run(tables, interrupt).await {
             Ok(is_complete) => is_complete,
             Err(error) => {
                 copy.print_resume_hint();
@@ -136,15 +133,36 @@ impl Export {
     }
 }
 
-/// Prefetches pages until the scan ends or the receiver is dropped.
-fn prefetch(mut scan: Scan) -> mpsc::Receiver<Result<Page, Error>> {
-    let (to, pages) = mpsc::channel(PREFETCHED_PAGES);
-    tokio::spawn(async move {
-        while let Some(page) = scan.next_page().await {
-            if to.send(page).await.is_err() {
-                return;
-            }
+/// The tables to export, each with the number of its Redis database. Fails unless all can be read.
+async fn tables(format: FileFormat, prefix: &Bytes, global: &Global) -> anyhow::Result<Vec<(u64, Table)>> {
+    let client = global.connect_with_map_watch().await?;
+    let has_all = format == FileFormat::Rdb && !global.table_is_given;
+    let names: Vec<TableName> = match has_all {
+        true => (0..TableName::DATABASES).map(TableName::of_database).collect(),
+        false => vec![TableName::parse(&global.table)?],
+    };
+    let listed = if has_all {
+        client.admin().list_tables(ListTablesRequest::default()).await?.tables
+    } else {
+        Vec::new()
+    };
+    for other in listed.iter().filter(|table| !names.iter().any(|name| name.as_str() == table.name)) {
+        note(format_args!("not exported: the table {}, which needs --table", other.name));
+    }
+    let mut tables = Vec::new();
+    for name in names {
+        if has_all && !listed.iter().any(|table| table.name == name.as_str()) {
+            continue;
         }
-    });
-    pages
+        let table = client.table(name.as_str());
+        let one =
+            ScanOptions { prefix: prefix.clone(), limit: Some(1), keys_only: true, ..ScanOptions::default() };
+        table.scan(one).next_page().await.transpose()?;
+        let database = name.database().filter(|number| *number < TableName::DATABASES).unwrap_or(0);
+        if format == FileFormat::Rdb {
+            note(format_args!("exporting table {name} as database {database}"));
+        }
+        tables.push((database, table));
+    }
+    Ok(tables)
 }

@@ -23,6 +23,7 @@ use trilith_client::{Admin, Condition, Error};
 
 use self::checkpoint::Checkpoint;
 use self::dispatcher::{Dispatcher, ImportOptions};
+use self::source::Pass;
 use self::tracker::Tracker;
 use self::worker::{CHUNK_ITEMS, Worker};
 use crate::arguments::Global;
@@ -62,9 +63,9 @@ Bytes that are not text: a value in base64 with "encoding":"base64", a key in ba
 CSV has a header with the columns key, value and optionally ttl, content, key_encoding, value_encoding.
 For other columns, use --key.
 
-From Redis, all keys are imported with their TTLs, except values of modules and hashes whose fields have
-TTLs. Their number is printed at the end. Without --table, database 0 goes into the table `default`, and
-database N into the table N.
+From Redis, all keys are imported with their deadlines, except values of modules, arrays, and hashes whose
+fields have TTLs. Each of those is named. Database 0 goes into the table `default`, and database N into the
+table N. With --table, --db, or a database in the URL, only one database is imported.
 
 The import stops at the first error, and prints its location and the number of imported items. While it
 runs, it saves a checkpoint in FILE.import: all items before it are acknowledged. --resume continues there.
@@ -76,7 +77,7 @@ Examples:
   trilith import orders.jsonl -t orders --resume         # after correcting the file, or after Ctrl-C
   trilith import users.csv --if-absent                   # existing keys keep their values
   trilith import users.csv --key id                      # the value is a JSON object of all columns
-  trilith import redis://10.0.0.7/0                      # the keys of a running Redis or Valkey
+  trilith import redis://10.0.0.7                        # the keys of a running Redis or Valkey
   trilith import dump.rdb                                # from `redis-cli --rdb dump.rdb`
   generate | trilith import -                            # one JSON object per line"#;
 
@@ -97,9 +98,9 @@ pub struct Import {
     /// The column that has the value [default: a JSON object of all columns]
     #[arg(long, value_name = "COLUMN", requires = "key")]
     value: Option<String>,
-    /// The database in an RDB file.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    db: u64,
+    /// The database in an RDB file [default: all; 0 with --table]
+    #[arg(long, value_name = "N")]
+    db: Option<u64>,
     /// Continue where an earlier import of the file stopped.
     #[arg(long, conflicts_with = "from_line")]
     resume: bool,
@@ -123,13 +124,15 @@ struct SourceFile {
     checkpoint: Checkpoint,
     /// Whether checkpoints can be saved. False once a write has failed, as in a read-only folder.
     is_resumable: bool,
+    /// Whether other databases of the file are imported already.
+    follows_others: bool,
 }
 
 impl SourceFile {
     /// Saves a checkpoint, unless no item has been imported yet.
     fn save_checkpoint(&mut self, tracker: &Tracker) {
         if self.is_resumable
-            && tracker.counts().acknowledged() > 0
+            && (self.follows_others || tracker.counts().acknowledged() > 0)
             && let Err(error) = self.checkpoint.save(tracker.resume_position())
         {
             self.is_resumable = false;
@@ -141,7 +144,19 @@ impl SourceFile {
 impl Import {
     /// Imports the file.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
-        let mut source = self.open(global)?;
+        let mut passes = self.passes(global)?.into_iter();
+        while let Some(pass) = passes.next() {
+            let exit = self.run_pass(pass, global, out).await?;
+            if exit != Exit::Done {
+                passes.for_each(|later| note(format_args!("not imported yet: database {}", later.database)));
+                return Ok(exit);
+            }
+        }
+        Ok(Exit::Done)
+    }
+
+    async fn run_pass(&self, pass: Pass, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
+        let mut source = self.open(pass, global)?;
         let client = global.connect_with_map_watch().await?;
         let described = describe_or_create(&client.admin(), &source.table).await?;
         let workers = worker_count(described.partitions.len());
@@ -152,6 +167,7 @@ impl Import {
             skip_bad: self.skip_bad,
             from_line: self.from_line.unwrap_or(0),
             chunk_items: chunk_items(max_rate, workers),
+            pass,
         };
         let interrupt = Interrupt::listen()?;
         let tracker = Arc::new(Tracker::new(source.kind, source.from));
@@ -190,7 +206,7 @@ impl Import {
             report::print_success(counts, started.elapsed());
         }
         if out.is_json() {
-            out.json(&report::counts_json(counts, &left_out, started.elapsed()))?;
+            out.json(&report::counts_json(&source.table, counts, &left_out, started.elapsed()))?;
         }
         Ok(match tracker.is_complete() {
             true => Exit::Done,
@@ -293,7 +309,7 @@ mod tests {
         let path = folder.path().join("items.jsonl");
         std::fs::write(&path, "one\ntwo\n").unwrap();
         let checkpoint = Checkpoint::new(&path, File::open(&path).unwrap(), "t");
-        let mut known = SourceFile { checkpoint, is_resumable: true };
+        let mut known = SourceFile { follows_others: false, checkpoint, is_resumable: true };
         let tracker = Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST);
         let chunk = tracker.open_chunk(Position::FIRST);
         known.save_checkpoint(&tracker);

@@ -81,7 +81,7 @@ impl Put {
         let condition = self.condition.condition();
         // REST and `-o json` show values of this kind as JSON.
         let content = if is_document(&value) { ContentKind::Json } else { ContentKind::Bytes };
-        let options = PutOptions { ttl: self.ttl, condition, content };
+        let options = PutOptions { ttl: self.ttl, condition, content, ..PutOptions::default() };
         let table = global.open_table().await?;
         let put = table.put(bytes(self.key), value, options).await?;
         Ok(show_result("written", put.applied, put.version, out)?)

@@ -245,10 +245,10 @@ fn take_item(block: &mut Bytes) -> Result<FileItem, String> {
     }
     let (key, value) = (block.split_to(key), block.split_to(value));
     if flags & IS_PART == 0 {
-        return Ok(FileItem { key, value, content, ttl_ms, part: None });
+        return Ok(FileItem { key, value, content, ttl_ms, expires_at_ms: None, part: None });
     }
     let (content, part) = decode_part(value).ok_or("a part of a collection is invalid")?;
-    Ok(FileItem { key, value: Bytes::new(), content, ttl_ms, part: Some(part) })
+    Ok(FileItem { key, value: Bytes::new(), content, ttl_ms, expires_at_ms: None, part: Some(part) })
 }
 
 fn encode_part(content: ContentKind, part: &Part) -> Vec<u8> {
@@ -300,6 +300,7 @@ mod tests {
             ..FileItem::default()
         };
         let small = |n: u8| FileItem {
+            expires_at_ms: None,
             key: vec![n, 0xff].into(),
             value: vec![n; usize::from(n)].into(),
             content: ContentKind::Json,

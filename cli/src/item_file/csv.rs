@@ -249,7 +249,7 @@ impl Columns {
             "" => implied,
             name => json::parse_content(name)?,
         };
-        FileItem { key, value, content, ttl_ms, part: None }.validated()
+        FileItem { key, value, content, ttl_ms, expires_at_ms: None, part: None }.validated()
     }
 }
 
@@ -318,6 +318,7 @@ mod tests {
     fn columns_can_be_in_any_order() {
         let found = read("\u{feff}value,ttl,key,content\n\"a\nb\",1h,k,json\n\nplain,,l,\n").unwrap();
         let first = FileItem {
+            expires_at_ms: None,
             key: "k".into(),
             value: "a\nb".into(),
             content: ContentKind::Json,

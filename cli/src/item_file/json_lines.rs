@@ -201,7 +201,7 @@ fn parse(text: &[u8]) -> Result<FileItem, String> {
         (Some(value), None) if line.part == 0 && !line.more => {
             let (value, implied) = json::read_value(value, encoding)?;
             let content = content.map(json::parse_content).transpose()?.unwrap_or(implied);
-            FileItem { key, value, content, ttl_ms, part: None }
+            FileItem { key, value, content, ttl_ms, expires_at_ms: None, part: None }
         }
         (None, Some(elements)) => {
             let (content, _) = COLLECTION_TYPES
@@ -215,7 +215,7 @@ fn parse(text: &[u8]) -> Result<FileItem, String> {
             let elements = elements.into_iter().map(|element| element.decode(encoding));
             let elements = elements.collect::<Result<_, _>>()?;
             let part = Part { number: line.part, has_more: line.more, elements };
-            FileItem { key, value: Bytes::new(), content, ttl_ms, part: Some(part) }
+            FileItem { key, value: Bytes::new(), content, ttl_ms, expires_at_ms: None, part: Some(part) }
         }
         (None, None) => return Err("not an item: missing field `value`".to_owned()),
         (Some(_), _) => return Err("an item with a `value` has no `elements`, `part` or `more`".to_owned()),
@@ -255,7 +255,14 @@ mod tests {
 {"key":"k","value":"{\"b\":1}","content":"json"}
 {"key":"k","value":"{\"b\":1}"}"#;
         let item = |value: &'static [u8], content, ttl_ms| {
-            Ok(FileItem { key: "k".into(), value: value.into(), content, ttl_ms, part: None })
+            Ok(FileItem {
+                key: "k".into(),
+                value: value.into(),
+                content,
+                ttl_ms,
+                expires_at_ms: None,
+                part: None,
+            })
         };
         assert_eq!(
             read(text),

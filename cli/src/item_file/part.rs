@@ -3,6 +3,8 @@
 //! The parts of a key follow each other. Their elements are those of the command IMPORTPART.
 
 use bytes::Bytes;
+use commands::Kind;
+pub use commands::rdb::Element;
 use trilith_client::ContentKind;
 
 use super::FileItem;
@@ -15,17 +17,14 @@ const MAX_PART_BYTES: usize = 512 << 10;
 /// The memory of an element or a word, apart from its bytes.
 const OVERHEAD_BYTES: usize = 32;
 
-/// The types of collections, with their names in Redis.
-pub const COLLECTION_TYPES: [(ContentKind, &str); 5] = [
-    (ContentKind::Hash, "hash"),
-    (ContentKind::List, "list"),
-    (ContentKind::Set, "set"),
-    (ContentKind::SortedSet, "zset"),
-    (ContentKind::Stream, "stream"),
+/// The types of collections.
+pub const COLLECTION_TYPES: [(ContentKind, Kind); 5] = [
+    (ContentKind::Hash, Kind::Hash),
+    (ContentKind::List, Kind::List),
+    (ContentKind::Set, Kind::Set),
+    (ContentKind::SortedSet, Kind::SortedSet),
+    (ContentKind::Stream, Kind::Stream),
 ];
-
-/// The words of an element, such as a field and its value.
-pub type Element = Vec<Bytes>;
 
 /// Some elements of a collection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -55,8 +54,7 @@ impl Part {
 }
 
 impl PartBuilder {
-    pub fn new(key: Bytes, content: ContentKind, ttl_ms: Option<u64>) -> Self {
-        let head = FileItem { key, content, ttl_ms, ..FileItem::default() };
+    pub fn new(head: FileItem) -> Self {
         Self { head, number: 0, elements: Vec::new(), bytes: 0 }
     }
 
@@ -84,7 +82,15 @@ impl PartBuilder {
 
 /// The type of a collection, by its name in Redis.
 pub fn collection_type(name: &[u8]) -> Option<ContentKind> {
-    COLLECTION_TYPES.into_iter().find(|(_, known)| known.as_bytes() == name).map(|(content, _)| content)
+    COLLECTION_TYPES
+        .into_iter()
+        .find(|(_, known)| known.name().as_bytes() == name)
+        .map(|(content, _)| content)
+}
+
+/// The Redis type of an item.
+pub fn redis_type(content: ContentKind) -> Kind {
+    COLLECTION_TYPES.into_iter().find(|(known, _)| *known == content).map_or(Kind::String, |(_, kind)| kind)
 }
 
 fn size_of_element(element: &[Bytes]) -> usize {
@@ -97,7 +103,7 @@ mod tests {
 
     #[test]
     fn parts_are_limited_by_number_and_size() {
-        let mut builder = PartBuilder::new("k".into(), ContentKind::List, None);
+        let mut builder = PartBuilder::new(FileItem::default());
         let lengths = [MAX_PART_BYTES].into_iter().chain([1; MAX_PART_ELEMENTS + 2]);
         let mut items: Vec<_> =
             lengths.filter_map(|length| builder.push(vec![Bytes::from(vec![0_u8; length])])).collect();

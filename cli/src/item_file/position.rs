@@ -50,14 +50,26 @@ pub enum ReadError {
     File { at: Location, why: String },
     /// The key cannot be imported, and is reported at the end. The next item can be read.
     #[error("the key {}: {why}", show_key(.key))]
-    LeftOut {
-        key: Bytes,
-        /// What distinguishes the key from others, such as "of type hash".
-        why: String,
-    },
+    LeftOut { key: Bytes, why: Omission },
     /// An I/O error.
     #[error("read error: {0}")]
     Io(#[from] io::Error),
+}
+
+/// Why something in a Redis is not imported. The text follows the word "keys".
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Omission {
+    #[error("in database {0}")]
+    OtherDatabase(u64),
+    #[error("of type {0}")]
+    Type(String),
+    #[error("with an expired TTL")]
+    Expired,
+    #[error("without elements")]
+    Empty,
+    /// The "key" describes a library of functions, or the data of a module.
+    #[error("outside of the databases")]
+    NoKey,
 }
 
 impl Position {

@@ -5,32 +5,31 @@
 //! key     record … (its expiry, the number of the database) │ type u8 │ key │ value
 //! ```
 //!
-//! `input` decodes numbers and strings, `collection` the other values, and `layout` describes what is skipped.
-//! `dump` reads a single value that a running server sends.
+//! `commands::rdb` has the values. `dump` reads a single one that a running server sends.
 
 use std::io::{self, BufRead};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use commands::rdb::{
+    ElementReader, Part, RdbInput, STRING, collection_encoding, invalid, record_layout, value_layout,
+};
+use placement::empty_key::stored_key;
 
-use self::collection::{CollectionReader, collection_encoding};
+use self::collection::CollectionReader;
 pub use self::dump::DumpReader;
-use self::input::{RdbInput, invalid};
-use self::layout::{Part, record_layout, value_layout};
-use super::position::{Location, Position, ReadError};
+pub use self::writer::RdbWriter;
+use super::position::{Location, Omission, Position, ReadError};
 use super::{FileItem, ItemReader};
 
 mod collection;
 mod dump;
-mod input;
-mod layout;
-mod packed;
-mod stream;
+mod writer;
 
 /// The first version with a checksum.
 const CHECKSUM_VERSION: u32 = 5;
-const STRING: u8 = 0;
-const STRING_LAYOUT: (&str, &[Part]) = ("string", &[Part::Text]);
+const FUNCTIONS: u8 = 245;
+const MODULE_DATA: u8 = 247;
 const EXPIRY_MILLISECONDS: u8 = 252;
 const EXPIRY_SECONDS: u8 = 253;
 const DATABASE: u8 = 254;
@@ -68,13 +67,19 @@ struct Entry {
     layout: &'static [Part],
 }
 
+enum Record {
+    Key(Entry),
+    /// The description of something else that is not imported.
+    Other(Bytes),
+}
+
 /// What has become of a key.
 enum Outcome {
     Item(FileItem),
     /// A string that is larger than the largest item.
     TooLarge(Bytes),
     /// The key cannot be imported, for this reason.
-    LeftOut(Bytes, String),
+    LeftOut(Bytes, Omission),
     /// The key was imported before, or its parts are read next.
     Nothing,
 }
@@ -111,8 +116,24 @@ impl<R: BufRead> RdbReader<R> {
         })
     }
 
-    /// Reads the next key, up to its value. Returns `None` at the end of the file.
-    fn read_entry(&mut self) -> io::Result<Option<Entry>> {
+    /// The databases that have keys, in the order of the file.
+    pub fn databases(mut self) -> Result<Vec<u64>, ReadError> {
+        let mut databases = Vec::new();
+        loop {
+            let at = Location::Byte(self.input.offset());
+            let Some(record) = self.read_record().map_err(|error| read_error(error, at))? else {
+                return Ok(databases);
+            };
+            let Record::Key(entry) = record else { continue };
+            self.input.skip(entry.layout).map_err(|error| read_error(error, at))?;
+            if !databases.contains(&self.current_database) {
+                databases.push(self.current_database);
+            }
+        }
+    }
+
+    /// Reads the next record, but not the value of a key. Returns `None` at the end of the file.
+    fn read_record(&mut self) -> io::Result<Option<Record>> {
         let mut expiry = None;
         let code = loop {
             let [code] = self.input.array()?;
@@ -120,6 +141,15 @@ impl<R: BufRead> RdbReader<R> {
                 DATABASE => self.current_database = self.input.length()?,
                 EXPIRY_SECONDS => expiry = Some(1_000 * u64::from(u32::from_le_bytes(self.input.array()?))),
                 EXPIRY_MILLISECONDS => expiry = Some(u64::from_le_bytes(self.input.array()?)),
+                FUNCTIONS => {
+                    let source = self.input.text()?.unwrap_or_default();
+                    let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+                    return Ok(Some(Record::Other([b"the functions of ", first_line].concat().into())));
+                }
+                MODULE_DATA => {
+                    self.input.skip(&[Part::Module])?;
+                    return Ok(Some(Record::Other("the data of a module".into())));
+                }
                 END => {
                     if self.has_checksum {
                         self.input.verify_checksum()?;
@@ -132,37 +162,40 @@ impl<R: BufRead> RdbReader<R> {
                 },
             }
         };
-        let layout = if code == STRING { Some(STRING_LAYOUT) } else { value_layout(code, self.is_valkey) };
-        let (name, layout) = layout.ok_or_else(|| {
+        let (name, layout) = value_layout(code, self.is_valkey).ok_or_else(|| {
             invalid(format!(
                 "the record type {code} is not supported: import from the running server instead"
             ))
         })?;
         let key =
             self.input.text()?.ok_or_else(|| invalid("a key is larger than the largest item".to_owned()))?;
-        Ok(Some(Entry { key, expiry, code, name, layout }))
+        Ok(Some(Record::Key(Entry { key: stored_key(key), expiry, code, name, layout })))
     }
 
     /// Reads or skips the value of the key at a position. Of a collection, it reads only the beginning.
     fn read_value(&mut self, entry: Entry, place: Position) -> io::Result<Outcome> {
         let Entry { key, expiry, code, name, layout } = entry;
         let now = (self.now)().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        let ttl_ms = expiry.map(|expiry| expiry.saturating_sub(now));
         let skipped = match collection_encoding(code, self.is_valkey) {
             _ if self.current_database != self.database => {
-                Outcome::LeftOut(key, format!("in database {}", self.current_database))
+                Outcome::LeftOut(key, Omission::OtherDatabase(self.current_database))
             }
-            _ if ttl_ms == Some(0) => Outcome::LeftOut(key, "with an expired TTL".to_owned()),
-            None if code != STRING => Outcome::LeftOut(key, format!("of type {name}")),
+            _ if expiry.is_some_and(|expiry| expiry <= now) => Outcome::LeftOut(key, Omission::Expired),
+            None if code != STRING => Outcome::LeftOut(key, Omission::Type(name.to_owned())),
             _ if place.offset < self.from => Outcome::Nothing,
             None => {
                 return Ok(match self.input.text()? {
-                    Some(value) => Outcome::Item(FileItem { key, value, ttl_ms, ..FileItem::default() }),
+                    Some(value) => {
+                        Outcome::Item(FileItem { key, value, expires_at_ms: expiry, ..FileItem::default() })
+                    }
                     None => Outcome::TooLarge(key),
                 });
             }
             Some(encoding) => {
-                let collection = CollectionReader::begin(&mut self.input, key, encoding, ttl_ms)?;
+                let Some(elements) = ElementReader::begin(&mut self.input, encoding)? else {
+                    return Ok(Outcome::LeftOut(key, Omission::Type(name.to_owned())));
+                };
+                let collection = CollectionReader::new(key, encoding.0, expiry, elements);
                 self.collection = Some((place, collection));
                 return Ok(Outcome::Nothing);
             }
@@ -181,11 +214,15 @@ impl<R: BufRead> RdbReader<R> {
             // Old versions of Redis could save an empty collection. New ones skip it when they load the file.
             let is_empty = item.part.as_ref().is_some_and(|part| part.elements.is_empty());
             return Ok(Some(match is_empty {
-                true => Outcome::LeftOut(item.key, "without elements".to_owned()),
+                true => Outcome::LeftOut(item.key, Omission::Empty),
                 false => Outcome::Item(item),
             }));
         }
-        let Some(entry) = self.read_entry()? else { return Ok(None) };
+        let entry = match self.read_record()? {
+            None => return Ok(None),
+            Some(Record::Other(what)) => return Ok(Some(Outcome::LeftOut(what, Omission::NoKey))),
+            Some(Record::Key(entry)) => entry,
+        };
         self.keys += 1;
         self.read_value(entry, place).map(Some)
     }

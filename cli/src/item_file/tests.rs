@@ -34,7 +34,14 @@ fn any_item() -> impl Strategy<Value = FileItem> {
     (bytes(), bytes(), content, prop::option::of(0..u64::from(u32::MAX))).prop_map(
         |(mut key, value, content, ttl_ms)| {
             key.push(b'k');
-            FileItem { key: key.into(), value: value.into(), content, ttl_ms, part: None }
+            FileItem {
+                key: key.into(),
+                value: value.into(),
+                content,
+                ttl_ms,
+                expires_at_ms: None,
+                part: None,
+            }
         },
     )
 }
@@ -74,7 +81,7 @@ proptest! {
     fn written_items_are_read_back(items in prop::collection::vec(any_item(), 0..20), pauses in 1..9_usize) {
         for format in FORMATS {
             let file = written(format, &items, pauses);
-            let found = all_of(format.read_stream(Cursor::new(file), None).unwrap());
+            let found = all_of(format.read_stream(Cursor::new(file), &Selection::default()).unwrap());
             let found: Vec<_> = found.into_iter().map(|(_, item)| item).collect();
             prop_assert_eq!(&found, &items, "{:?}", format);
         }
@@ -83,7 +90,7 @@ proptest! {
     #[test]
     fn written_parts_are_read_back(items in prop::collection::vec(any_part(), 0..9), pauses in 1..9_usize) {
         for format in FORMATS.into_iter().filter(|format| format.holds_collections()) {
-            let found = all_of(format.read_stream(Cursor::new(written(format, &items, pauses)), None).unwrap());
+            let found = all_of(format.read_stream(Cursor::new(written(format, &items, pauses)), &Selection::default()).unwrap());
             let found: Vec<_> = found.into_iter().map(|(_, item)| item).collect();
             prop_assert_eq!(&found, &items, "{:?}", format);
         }
@@ -94,7 +101,7 @@ proptest! {
         for format in FORMATS {
             let mut file = tempfile::tempfile().unwrap();
             file.write_all(&written(format, &items, pauses)).unwrap();
-            let read = |from| all_of(format.read_file(file.try_clone().unwrap(), from, None).unwrap());
+            let read = |from| all_of(format.read_file(file.try_clone().unwrap(), from, &Selection::default()).unwrap());
             for (place, _) in read(None) {
                 let rest = read(Some(place));
                 let first = items.len() - rest.len();
@@ -108,7 +115,7 @@ proptest! {
     #[test]
     fn arbitrary_input_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         for format in FORMATS {
-            let Ok(mut reader) = format.read_stream(Cursor::new(bytes.clone()), None) else { continue };
+            let Ok(mut reader) = format.read_stream(Cursor::new(bytes.clone()), &Selection::default()) else { continue };
             for _ in 0..300 {
                 match reader.next_item() {
                     Ok(None) | Err(ReadError::File { .. } | ReadError::Io(_)) => break,

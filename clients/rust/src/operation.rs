@@ -1,6 +1,6 @@
 //! Operations as values, for batches, transactions and pipelines, and their results.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use proto::ResultKind;
@@ -48,6 +48,8 @@ pub enum Patch {
 pub struct PutOptions {
     /// The TTL of the item, greater than zero. None: the table's default.
     pub ttl: Option<Duration>,
+    /// When the item expires, in place of the TTL. If that has passed, the put removes the key.
+    pub expires_at: Option<SystemTime>,
     /// The condition of the write.
     pub condition: Option<Condition>,
     /// The content type of the value.
@@ -315,6 +317,9 @@ pub(crate) fn put_request(
         value,
         condition: options.condition.map(Into::into),
         ttl_ms: options.ttl.map_or(0, |ttl| to_ms(ttl).max(1)),
+        expires_at_ms: options
+            .expires_at
+            .map_or(0, |time| to_ms(time.duration_since(UNIX_EPOCH).unwrap_or_default()).max(1)),
         content: options.content.into(),
         retry,
     }

@@ -6,7 +6,9 @@
 mod backup;
 mod certificates;
 mod cursor;
+mod dump;
 mod entries;
+mod hyperloglog;
 mod items;
 mod json;
 mod login;
@@ -43,8 +45,8 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| {
     let name = std::env::var("TRILITH_FUZZ_TARGET").unwrap_or_default();
     target! {
         &*name,
-        backup certificates cursor entries items json login meta peer resp rest schema segments stored text
-        tokens wal
+        backup certificates cursor dump entries hyperloglog items json login meta peer resp rest schema
+        segments stored text tokens wal
     }
 });
 

@@ -134,6 +134,8 @@ impl Generator {
         keys.extend(["[a]*?\\", "ü \r\n", "{}"].map(|odd| format!("{tag}{odd}").into_bytes()));
         keys.push([tag.as_bytes(), &[0, 0xff, 0x80]].concat());
         keys.push(format!("{tag}{}", "long".repeat(60)).into_bytes());
+        // Without a tag, this is the empty key.
+        keys.push(tag.as_bytes().to_vec());
         Ok(Self {
             random: StdRng::seed_from_u64(seed),
             spread,

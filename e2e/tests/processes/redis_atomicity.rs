@@ -25,7 +25,7 @@ async fn a_transaction_or_script_over_a_limit_changes_nothing() -> anyhow::Resul
         &["SETBIT", "to", "67108864", "1"],
         &["BITFIELD", "to", "SET", "u8", "67108863", "1"],
         &["INCR", &long_key],
-        &["INCR", ""],
+        &["INCR", "{06S}(empty key)"],
     ] {
         for queued in [&["MULTI"][..], &["DECR", "from"], command] {
             connection.command(queued).await?;

@@ -49,8 +49,8 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         ours: "ERR",
     },
     IntendedDifference {
-        why: "keys must not be empty",
-        commands: || vec![words(&["SET", "", "v"])],
+        why: "the empty key is stored under this name",
+        commands: || vec![words(&["SET", "{06S}(empty key)", "v"])],
         redis: "OK",
         ours: "ERR",
     },
@@ -103,10 +103,14 @@ const NOT_GENERATED: &[(&str, &str)] = &[
     ("the replies depend on the server, so `inspection` checks them", "dbsize keys randomkey scan"),
     (
         "the replies describe the server, its clock or its storage",
-        "command config info memory object role time wait",
+        "command config info latency memory object role slowlog time wait",
     ),
     ("they concern the cluster or its users", "acl asking auth cluster readonly readwrite"),
-    ("Trilith rejects them", "debug flushall"),
+    ("it clears the databases of all sequences", "flushall"),
+    (
+        "their values have other bytes, so `redis_equivalence` tests them",
+        "dump pfadd pfcount pfmerge restore",
+    ),
     ("the suite of redis-py tests them", "lcs sort sort_ro"),
     ("Redis does not have them", "exportpart importpart update"),
     ("it ends the connection", "quit"),

@@ -94,7 +94,7 @@ async fn each_database_is_imported_into_its_own_table() -> anyhow::Result<()> {
     let url = |path: &str| format!("redis://{}{path}", redis.address());
     let imports: [(&[&str], _, _, _); 4] = [
         (&[&url("/2")], "2", "2", "0"),
-        (&[&url("")], "0", "default", "3"),
+        (&[&url("/0")], "0", "default", "3"),
         (&[&file, "--db", "3"], "3", "3", "2"),
         (&[&url("/2"), "-t", "7"], "2", "7", "3"),
     ];

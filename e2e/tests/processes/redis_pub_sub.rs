@@ -1,10 +1,15 @@
 //! Publish and subscribe across nodes, and the list of their clients.
 
 use anyhow::{Context as _, ensure};
-use e2e::redis::{Connection, Reply};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
+use futures::future::try_join_all;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
+
+use crate::redis_transcript::{expect, expect_end, expect_message, open, read_until, run};
+
+/// It publishes the number of its commit, and returns the number of receivers.
+const PUBLISH_NEXT: &str = "EVAL return(redis.call('publish','order',redis.call('incr',KEYS[1]))) 1 number";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_reach_the_subscribers_of_all_nodes() -> anyhow::Result<()> {
@@ -19,6 +24,61 @@ async fn messages_reach_the_subscribers_of_all_nodes() -> anyhow::Result<()> {
     scenario.log("a slow subscriber is disconnected");
     failed_nodes_lose_their_subscribers(&mut cluster).await?;
     scenario.log("a node that has missed a message disconnects its subscribers");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_messages_of_commits_arrive_in_the_order_of_the_log() -> anyhow::Result<()> {
+    let scenario = Scenario::start("messages of scripts")?;
+    // One node has no replica.
+    let mut cluster =
+        Cluster::form(ClusterOptions { nodes: 4, partitions: 1, ..ClusterOptions::default() }).await?;
+    let leader = cluster.leader_of(cluster.partition_of("default", b"number").await?).await?;
+    let mut publisher = open(&cluster, leader).await?;
+    expect(&mut publisher, PUBLISH_NEXT, "0").await?;
+    let mut subscribers = Vec::new();
+    for node in (0..4).filter(|node| *node != leader) {
+        let mut subscriber = open(&cluster, node).await?;
+        expect(&mut subscriber, "SUBSCRIBE order", "subscribe order 1").await?;
+        subscribers.push(subscriber);
+    }
+    let other = (leader + 1) % 4;
+    let mut by_pattern = open(&cluster, other).await?;
+    expect(&mut by_pattern, "PSUBSCRIBE o*r", "psubscribe o*r 1").await?;
+    expect(&mut publisher, PUBLISH_NEXT, "4").await?;
+    expect(&mut by_pattern, "PUNSUBSCRIBE", "pmessage o*r order 2").await?;
+    for command in ["MULTI", "INCRBY number 2", "PUBLISH order 3", "SPUBLISH order shard"] {
+        run(&mut publisher, command).await?;
+    }
+    expect(&mut publisher, "EXEC", "4 3 0").await?;
+    expect(&mut publisher, "PUBLISH order 4", "3").await?;
+    scenario.log("scripts and transactions count the subscribers of all nodes");
+
+    let publishers = try_join_all((0..12).map(|number| open(&cluster, number % 4))).await?;
+    let load = publishers.into_iter().map(|mut publisher| {
+        // The connections to the leader break.
+        tokio::spawn(async move {
+            for _ in 0..50 {
+                if run(&mut publisher, PUBLISH_NEXT).await.is_err() {
+                    break;
+                }
+            }
+        })
+    });
+    let load = try_join_all(load);
+    let mut expect_numbers = async |numbers: std::ops::RangeInclusive<u64>| {
+        for subscriber in &mut subscribers {
+            for number in numbers.clone() {
+                expect_message(subscriber, &format!("message order {number}")).await?;
+            }
+        }
+        anyhow::Ok(())
+    };
+    expect_numbers(2..=100).await?;
+    cluster.kill9(leader)?;
+    load.await?;
+    expect_numbers(101..=run(&mut open(&cluster, other).await?, "GET number").await?.parse()?).await?;
+    scenario.log("no message was lost or repeated with the leader");
     cluster.finish()
 }
 
@@ -129,51 +189,4 @@ async fn failed_nodes_lose_their_subscribers(cluster: &mut Cluster) -> anyhow::R
         expect_message(&mut subscriber, "message again x").await
     })
     .await
-}
-
-async fn open(cluster: &Cluster, node: usize) -> anyhow::Result<Connection> {
-    Connection::open(cluster.redis_address(node)?).await
-}
-
-/// Sends a command, and returns its reply with spaces between the parts.
-async fn run(connection: &mut Connection, command: &str) -> anyhow::Result<String> {
-    Ok(text(&connection.command(&command.split(' ').collect::<Vec<_>>()).await?))
-}
-
-async fn expect(connection: &mut Connection, command: &str, expected: &str) -> anyhow::Result<()> {
-    let found = run(connection, command).await?;
-    ensure!(found == expected, "{command:.50} returned {found:?}, expected {expected:?}");
-    Ok(())
-}
-
-async fn expect_message(connection: &mut Connection, expected: &str) -> anyhow::Result<()> {
-    let found = text(&connection.reply().await?.0);
-    ensure!(found == expected, "received {found:?}, expected {expected:?}");
-    Ok(())
-}
-
-/// Waits until the node closes the connection.
-async fn expect_end(connection: &mut Connection) -> anyhow::Result<()> {
-    timeout(TIMEOUT, connection.stream().read_to_end(&mut Vec::new()))
-        .await
-        .context("it is still open")??;
-    Ok(())
-}
-
-/// Reads until the received bytes end with this text. The connection cannot parse RESP3.
-async fn read_until(connection: &mut Connection, end: &str) -> anyhow::Result<()> {
-    let mut received = Vec::new();
-    while !received.ends_with(end.as_bytes()) {
-        let byte = timeout(TIMEOUT, connection.stream().read_u8()).await;
-        received.push(byte.with_context(|| format!("received only {}", received.escape_ascii()))??);
-    }
-    Ok(())
-}
-
-fn text(reply: &Reply) -> String {
-    match reply {
-        Reply::Array(Some(parts)) => parts.iter().map(text).collect::<Vec<_>>().join(" "),
-        Reply::Bulk(Some(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
-        other => other.to_string(),
-    }
 }

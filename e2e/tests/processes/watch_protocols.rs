@@ -208,6 +208,7 @@ async fn keyspace_notifications(cluster: &Cluster) -> anyhow::Result<()> {
     expect_message(&mut listener, &["pmessage", &space("resp-*"), &space("resp-1"), "del"]).await?;
     writer.command(&["SET", "resp-2", "1", "PX", "20"]).await?;
     expect_message(&mut listener, &["pmessage", &space("resp-*"), &space("resp-2"), "set"]).await?;
+    expect_message(&mut listener, &["pmessage", &space("resp-*"), &space("resp-2"), "expire"]).await?;
     expect_message(&mut listener, &["pmessage", &space("resp-*"), &space("resp-2"), "expired"]).await?;
     expect_message(&mut listener, &["message", "__keyevent@0__:expired", "resp-2"]).await?;
 

@@ -47,6 +47,7 @@ fn trilith() -> Result {
         .boxed(".trilith.v1.Operation.operation.execute")
         // Results are moved many times too, and few of them are failures.
         .boxed(".trilith.v1.Failure.detail")
+        .boxed(".trilith.v1.Event.message")
         // Other crates must use `Failure::new`, which takes a reason.
         .type_attribute(".trilith.v1.Failure", "#[non_exhaustive]")
         // Its hashes must not be logged.

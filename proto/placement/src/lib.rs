@@ -12,6 +12,7 @@
 
 pub mod bucket;
 pub mod check;
+pub mod empty_key;
 pub mod id;
 pub mod load;
 pub mod map;

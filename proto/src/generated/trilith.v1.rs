@@ -309,6 +309,9 @@ pub struct PutRequest {
     pub content: i32,
     #[prost(message, optional, tag = "7")]
     pub retry: ::core::option::Option<Retry>,
+    /// The expiry time in milliseconds since 1970, in place of `ttl_ms`. If it has passed, the key is removed.
+    #[prost(uint64, tag = "8")]
+    pub expires_at_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutResponse {
@@ -694,6 +697,12 @@ pub struct ExecuteRequest {
     pub blocked_since_ms: u64,
     #[prost(message, optional, tag = "11")]
     pub environment: ::core::option::Option<ExecuteEnvironment>,
+    /// The blocking command has waited before. It keeps waiting if a key has got another type.
+    #[prost(bool, tag = "12")]
+    pub has_blocked: bool,
+    /// The response must have `accesses`.
+    #[prost(bool, tag = "13")]
+    pub reports_accesses: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandLine {
@@ -759,9 +768,48 @@ pub struct ExecuteResponse {
     /// The keys of WATCH commands.
     #[prost(message, repeated, tag = "4")]
     pub watched: ::prost::alloc::vec::Vec<WatchedKey>,
-    /// The messages that scripts have published: a channel and a message in turn.
-    #[prost(bytes = "bytes", repeated, tag = "5")]
-    pub published: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The last message that the commands have published.
+    #[prost(message, optional, tag = "5")]
+    pub last_message: ::core::option::Option<MessagePosition>,
+    /// The reads and writes of keys in their order, for CLIENT TRACKING.
+    #[prost(message, repeated, tag = "6")]
+    pub accesses: ::prost::alloc::vec::Vec<KeyAccess>,
+    /// The keys that reading commands have found, and not found.
+    #[prost(uint32, tag = "7")]
+    pub hits: u32,
+    #[prost(uint32, tag = "8")]
+    pub misses: u32,
+    /// The index of the command whose evaluation took longest.
+    #[prost(uint32, tag = "9")]
+    pub slowest_command: u32,
+}
+/// The place of a message in the history of its table.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MessagePosition {
+    #[prost(uint32, tag = "1")]
+    pub bucket: u32,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+}
+/// A message of PUBLISH or SPUBLISH in a script or transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChannelMessage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub channel: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub payload: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub is_shard: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyAccess {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The command has seen all changes up to this revision.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(bool, tag = "3")]
+    pub is_write: bool,
 }
 /// An operation of a batch, a transaction or a stream. Inside a batch or transaction, the table of
 /// the outer request applies, and only operations on single keys and copies are allowed. A
@@ -1169,6 +1217,13 @@ pub struct Event {
     pub first_slot: u32,
     #[prost(uint32, tag = "10")]
     pub last_slot: u32,
+    /// The keyspace events of the Redis commands that made the change, separated by spaces. Absent: the event is
+    /// `set`, `del` or `expired`, by the kind.
+    #[prost(string, optional, tag = "11")]
+    pub redis_events: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only nodes watch messages. Such an event has no kind and no key.
+    #[prost(message, optional, boxed, tag = "12")]
+    pub message: ::core::option::Option<::prost::alloc::boxed::Box<ChannelMessage>>,
 }
 /// Nested message and enum types in `Event`.
 pub mod event {
@@ -5037,6 +5092,19 @@ pub struct SlowOperation {
     /// The name of the node that the operation was forwarded to. Empty: none.
     #[prost(string, tag = "12")]
     pub forwarded_to: ::prost::alloc::string::String,
+    /// The Redis command. Of a pipeline or transaction: the one whose evaluation took longest. Empty: none.
+    #[prost(string, tag = "13")]
+    pub command: ::prost::alloc::string::String,
+    /// The SHA-1 digest of its script. Empty: there is none, or the caller is another user and no administrator.
+    #[prost(string, tag = "14")]
+    pub script: ::prost::alloc::string::String,
+    /// The user, and the address and the name of its Redis connection. They are empty in the same cases.
+    #[prost(string, tag = "15")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "16")]
+    pub client_address: ::prost::alloc::string::String,
+    #[prost(string, tag = "17")]
+    pub client_name: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -9758,6 +9826,8 @@ pub struct Effects {
     /// Takes effect after the writes, with the last revision.
     #[prost(message, optional, tag = "7")]
     pub clear: ::core::option::Option<ClearBuckets>,
+    #[prost(message, repeated, tag = "8")]
+    pub messages: ::prost::alloc::vec::Vec<MessageWrite>,
     /// What the leader has read: the state after this entry, or after these effects.
     #[prost(oneof = "effects::Base", tags = "2, 3")]
     pub base: ::core::option::Option<effects::Base>,
@@ -9772,6 +9842,14 @@ pub mod effects {
         #[prost(fixed64, tag = "3")]
         AfterEffects(u64),
     }
+}
+/// A message of a script or transaction. Replicas add it to the history.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MessageWrite {
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<MessagePosition>,
+    #[prost(message, optional, tag = "2")]
+    pub message: ::core::option::Option<ChannelMessage>,
 }
 /// Stores the response to a write in the session of its client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9808,6 +9886,9 @@ pub struct ItemWrite {
     /// The value is a delta for the stored one.
     #[prost(bool, tag = "10")]
     pub is_delta: bool,
+    /// As in `Event`. Only set if the partition is watched.
+    #[prost(string, optional, tag = "11")]
+    pub redis_events: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ItemWrite`.
 pub mod item_write {
@@ -10671,6 +10752,11 @@ pub struct ScanPage {
     /// The last key that was read, whether it is in the page or not. Only set if there are more.
     #[prost(bytes = "bytes", tag = "6")]
     pub last_examined_key: ::prost::bytes::Bytes,
+    /// The counted items that expire, and the sum of their deadlines in milliseconds since 1970.
+    #[prost(uint64, tag = "7")]
+    pub expiring_count: u64,
+    #[prost(double, tag = "8")]
+    pub deadline_sum_ms: f64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchPartitionRequest {
@@ -10687,6 +10773,9 @@ pub struct WatchPartitionRequest {
     pub with_items: bool,
     #[prost(uint64, tag = "6")]
     pub items_from: u64,
+    /// Send the messages of scripts and transactions, in place of changes.
+    #[prost(bool, tag = "7")]
+    pub messages: bool,
 }
 /// The position of a watch in a range of buckets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11637,6 +11726,60 @@ pub struct DeliverMessagesResponse {
     #[prost(uint64, repeated, tag = "1")]
     pub receivers: ::prost::alloc::vec::Vec<u64>,
 }
+/// Returns when the subscribers on the called node have a committed message, or after a timeout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitMessageRequest {
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub position: ::core::option::Option<MessagePosition>,
+}
+/// Tells another node how many subscribers this one has, for PUBLISH in scripts and transactions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportSubscribersRequest {
+    /// The sender.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node: ::prost::bytes::Bytes,
+    /// The report has the changes since this version. 0: it has all subscriptions.
+    #[prost(fixed64, tag = "2")]
+    pub base_version: u64,
+    #[prost(fixed64, tag = "3")]
+    pub version: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub subscriptions: ::prost::alloc::vec::Vec<ReportedSubscription>,
+    /// There are too many subscriptions to report them.
+    #[prost(bool, tag = "5")]
+    pub is_truncated: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportSubscribersResponse {
+    /// The called node does not have the base version.
+    #[prost(bool, tag = "1")]
+    pub needs_all: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportedSubscription {
+    /// The hash of the table, the kind and the name; for a pattern also of the user.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// 0: the subscription has ended.
+    #[prost(uint64, tag = "2")]
+    pub subscribers: u64,
+    #[prost(message, optional, tag = "3")]
+    pub pattern: ::core::option::Option<ReportedPattern>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportedPattern {
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub source: ::prost::bytes::Bytes,
+}
+/// Forgets the slow Redis commands of the called node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResetSlowLogRequest {}
 /// Lists the channels or patterns of a table that have subscribers on the called node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSubscriptionsRequest {

@@ -194,6 +194,16 @@ pub struct SlowOperationView {
     pub attempts: Option<u32>,
     /// The name of the leader's node; null if it is `node`, or if several partitions were involved.
     pub forwarded_to: Option<String>,
+    /// The Redis command. Of a pipeline or transaction, it is the one whose evaluation took longest.
+    pub command: Option<String>,
+    /// The SHA-1 digest of its script. Only administrators see this and the next members for other users.
+    pub script: Option<String>,
+    /// The user that sent the command.
+    pub user: Option<String>,
+    /// The address of the Redis connection.
+    pub client_address: Option<String>,
+    /// The name of the Redis connection, from `CLIENT SETNAME`.
+    pub client_name: Option<String>,
 }
 
 impl From<v1::Problem> for ClusterProblemView {
@@ -237,6 +247,7 @@ impl From<SlowOperation> for SlowOperationView {
     fn from(operation: SlowOperation) -> Self {
         let seconds = |microseconds: u64| microseconds as f64 / 1e6;
         let attempts = (operation.attempts > 0).then_some(operation.attempts);
+        let present = |text: String| Some(text).filter(|text| !text.is_empty());
         let (key, key64) = operation.key.map_or((None, None), |key| key_members(&key));
         Self {
             time: operation.ended_ms,
@@ -251,7 +262,12 @@ impl From<SlowOperation> for SlowOperationView {
             seconds: seconds(operation.took_us),
             waited_seconds: attempts.map(|_| seconds(operation.waited_us)),
             attempts,
-            forwarded_to: Some(operation.forwarded_to).filter(|node| !node.is_empty()),
+            forwarded_to: present(operation.forwarded_to),
+            command: present(operation.command),
+            script: present(operation.script),
+            user: present(operation.user),
+            client_address: present(operation.client_address),
+            client_name: present(operation.client_name),
         }
     }
 }

@@ -173,6 +173,8 @@ fn apply(context: &mut Context<'_>, key: &Bytes, operations: &[(Field, Operation
     let mut value = value_of(current.as_ref()).to_vec();
     value.resize(value.len().max(length), 0);
     let mut replies = Vec::new();
+    // A string that only grows has no event.
+    let mut event = "";
     for &(field, operation) in operations {
         let before = field.read(&value);
         let after = match operation {
@@ -184,6 +186,7 @@ fn apply(context: &mut Context<'_>, key: &Bytes, operations: &[(Field, Operation
         };
         if let Some(after) = after {
             field.write(&mut value, after);
+            event = "setbit";
         }
         replies.push(match (operation, after) {
             (Operation::Get, _) | (Operation::Set(..), Some(_)) => Reply::Integer(before),
@@ -191,7 +194,7 @@ fn apply(context: &mut Context<'_>, key: &Bytes, operations: &[(Field, Operation
         });
     }
     if value != value_of(current.as_ref()) {
-        write(context, key, current, value.into())?;
+        write(context, event, key, current, value.into())?;
     }
     Ok(replies)
 }
@@ -279,7 +282,7 @@ fn bitop(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     }
     let length = result.len();
     if length > 0 {
-        write(context, target, None, result.into())?;
+        write(context, "set", target, None, result.into())?;
     } else if context.store.get(target)?.is_some() {
         context.store.set(target, None)?;
     }

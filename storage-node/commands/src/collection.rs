@@ -80,6 +80,14 @@ impl Collection {
         }
     }
 
+    /// The same for a key that a command may have waited for.
+    pub(crate) fn open_awaited(context: &mut Context<'_>, key: &Bytes, kind: Kind) -> Result<Self> {
+        if context.keeps_waiting_for(key, kind)? {
+            return Ok(Self::new(context, key, kind));
+        }
+        Self::open(context, key, kind)
+    }
+
     /// An empty collection. When it is saved, it replaces any value of the key.
     pub fn new(context: &Context<'_>, key: &Bytes, kind: Kind) -> Self {
         let (expires_at_ms, pages) = (context.default_expiry_ms(), Pages::new(key, 0));
@@ -149,7 +157,20 @@ impl Collection {
 
     /// Writes the changed pages and the item. A collection without elements is removed, unless it is a stream.
     /// Watchers see a change, so a command calls this only if it has made one.
-    pub fn save(mut self, context: &mut Context<'_>) -> Result<()> {
+    /// The keyspace event is the name of the command.
+    pub fn save(self, context: &mut Context<'_>) -> Result<()> {
+        self.save_as(context.name, context)
+    }
+
+    /// The same with other keyspace events.
+    pub fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
+        let is_removed = self.is_empty() && self.kind != Kind::Stream;
+        if self.exists || !is_removed {
+            context.store.notify(&self.pages.key, events);
+        }
+        if is_removed {
+            context.store.notify(&self.pages.key, "del");
+        }
         if !context.may_keep_open() || self.is_empty() {
             self.returns_to = None;
             return self.take_unsaved().save(context.store);
@@ -162,13 +183,13 @@ impl Collection {
     }
 
     /// Saves a copy under another key. This reads and writes all pages.
-    pub fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes) -> Result<()> {
+    pub fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes, event: &str) -> Result<()> {
         let mut copies = Pages::new(key, 0);
         for root in &mut self.roots {
             self.pages.copy_subtree(root, &mut copies, context.store)?;
         }
         self.pages = copies;
-        self.save(context)
+        self.save_as(event, context)
     }
 
     fn borrow_open(context: &Context<'_>, key: &Bytes) -> Option<Self> {

@@ -59,11 +59,12 @@ pub struct Context<'a> {
     pub environment: Environment<'a>,
     /// Whether a blocking command may block. It does not in a transaction or script, or after its timeout.
     pub may_block: bool,
-    /// The channels and messages that scripts have published. The node delivers them after the commit.
-    pub published: Vec<(Bytes, Bytes)>,
+    /// Whether it has waited before.
+    pub has_blocked: bool,
     /// Whether changed collections may stay open until [`Context::save_open_collections`].
     pub keeps_collections_open: bool,
     /// The properties of the current command.
+    pub(crate) name: &'static str,
     pub(crate) access: Access,
     key_use: KeyUse,
     pub(crate) open_collections: Option<OpenCollections>,
@@ -84,7 +85,8 @@ impl<'a> Context<'a> {
             store,
             environment,
             may_block: false,
-            published: Vec::new(),
+            has_blocked: false,
+            name: "",
             access: Access::Write,
             scanned_keys: None,
             random_state: seed,
@@ -103,7 +105,9 @@ impl<'a> Context<'a> {
         if !self.save_before(command, words)? {
             self.store.release();
         }
+        self.name = command.name;
         self.access = command.access;
+        self.store.set_reading(command.access == Access::Read);
         self.key_use = command.key_use;
         self.store.charge(words.len() * ELEMENT_OVERHEAD_BYTES)?;
         // A command may copy each word, and have a part of its reply for it.
@@ -169,13 +173,24 @@ impl<'a> Context<'a> {
         self.store.hold(bytes.saturating_add(ELEMENT_OVERHEAD_BYTES))
     }
 
-    /// Adds a message to [`Context::published`].
-    pub(crate) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> Result<()> {
-        let bytes = channel.len() + message.len() + ELEMENT_OVERHEAD_BYTES;
-        self.store.charge(bytes)?;
-        self.store.add_output(bytes)?;
-        self.published.push((channel.clone(), message.clone()));
-        Ok(())
+    /// Whether a blocked command must treat a key as absent, because it has got another type meanwhile.
+    pub(crate) fn keeps_waiting_for(&mut self, key: &Bytes, kind: Kind) -> Result<bool> {
+        Ok(self.has_blocked && self.store.get(key)?.is_some_and(|item| item.kind != kind))
+    }
+
+    /// Sets the item of a key, with these keyspace events.
+    pub(crate) fn set_as(&mut self, events: &str, key: &Bytes, item: Option<Item>) -> Result<()> {
+        self.store.notify(key, events);
+        self.store.set(key, item)
+    }
+
+    /// Changes the expiry time of an item. One in the past deletes it.
+    pub(crate) fn set_expiry(&mut self, key: &Bytes, item: Item, expires_at_ms: u64) -> Result<()> {
+        if (1..=self.store.now_ms()).contains(&expires_at_ms) {
+            return self.store.set(key, None);
+        }
+        let event = if expires_at_ms == 0 { "persist" } else { "expire" };
+        self.set_as(event, key, Some(Item { expires_at_ms, ..item }))
     }
 
     /// A random number below `bound`, which must not be 0. The generator is `SplitMix64`.

@@ -84,11 +84,12 @@ pub(crate) fn put(
 /// Sets the field in the third word, and saves the hash if that has changed it.
 fn put_and_save(
     context: &mut Context<'_>,
+    event: &str,
     mut hash: Collection,
     words: &[Bytes],
     value: &[u8],
 ) -> Result<()> {
-    if put(context, &mut hash, word(words, 2), value)? { hash.save(context) } else { Ok(()) }
+    if put(context, &mut hash, word(words, 2), value)? { hash.save_as(event, context) } else { Ok(()) }
 }
 
 /// The value of the field in the third word.
@@ -172,7 +173,7 @@ fn hset(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     }
     let added = hash.len() - length_before;
     if is_changed {
-        hash.save(context)?;
+        hash.save_as("hset", context)?;
     }
     Ok(Reply::length(added))
 }
@@ -181,7 +182,7 @@ fn hsetnx(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let mut hash = open(context, words)?;
     let is_new = get(context, &mut hash, word(words, 2))?.is_none();
     if is_new {
-        put_and_save(context, hash, words, word(words, 3))?;
+        put_and_save(context, "hset", hash, words, word(words, 3))?;
     }
     Ok(Reply::Integer(is_new.into()))
 }
@@ -190,7 +191,7 @@ fn hincrby(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let (increment, mut hash) = (integer(word(words, 3))?, open(context, words)?);
     let value = get(context, &mut hash, word(words, 2))?;
     let sum = values::add_integer(value.as_deref(), increment).map_err(counter_error)?;
-    put_and_save(context, hash, words, sum.to_string().as_bytes())?;
+    put_and_save(context, "hincrby", hash, words, sum.to_string().as_bytes())?;
     Ok(Reply::Integer(sum))
 }
 
@@ -204,7 +205,7 @@ fn hincrbyfloat(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     context.store.charge(DECIMAL_WORK_BYTES)?;
     let sum = values::add_decimal(value.as_deref(), word(words, 3), context.environment.max_value_bytes);
     let sum = sum.map_err(counter_error)?;
-    put_and_save(context, hash, words, sum.as_bytes())?;
+    put_and_save(context, "hincrbyfloat", hash, words, sum.as_bytes())?;
     Ok(Reply::bulk(sum))
 }
 

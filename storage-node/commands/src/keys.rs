@@ -31,11 +31,11 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::new("ttl", 2, Read, Keys::FIRST, |c, words| ttl(c, words, Unit::Seconds)),
     Command::new("type", 2, Read, Keys::FIRST, type_of),
     Command::new("unlink", -2, Remove, Keys::ALL, del).blind().split(Merge::Sum),
-    // The node answers these itself, unless a script calls them.
+    // The node answers these itself, outside of scripts and transactions.
     Command::new("echo", 2, Read, Keys::None, |_, words| Ok(Reply::Bulk(word(words, 1).clone()))),
     Command::new("ping", -1, Read, Keys::None, ping),
-    Command::new("publish", 3, Remove, Keys::None, publish).blind(),
-    Command::new("spublish", 3, Remove, Keys::None, publish).blind(),
+    Command::new("publish", 3, Remove, Keys::None, |c, words| publish(c, words, false)).blind(),
+    Command::new("spublish", 3, Remove, Keys::None, |c, words| publish(c, words, true)).blind(),
     Command::new("time", 1, Read, Keys::None, time),
 ];
 
@@ -106,15 +106,14 @@ fn expire(context: &mut Context<'_>, words: &[Bytes], unit: Unit) -> Result<Repl
             .all(|(is_given, condition)| !is_given || condition.holds(item.expires_at_ms, expires_at_ms))
     });
     let Some(item) = item else { return Ok(Reply::Integer(0)) };
-    let is_live = expires_at_ms > context.store.now_ms();
-    context.store.set(word(words, 1), is_live.then_some(Item { expires_at_ms, ..item }))?;
+    context.set_expiry(word(words, 1), item, expires_at_ms)?;
     Ok(Reply::Integer(1))
 }
 
 fn persist(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let item = context.store.get(word(words, 1))?.filter(|item| item.expires_at_ms > 0);
     let Some(item) = item else { return Ok(Reply::Integer(0)) };
-    context.store.set(word(words, 1), Some(Item { expires_at_ms: 0, ..item }))?;
+    context.set_expiry(word(words, 1), item, 0)?;
     Ok(Reply::Integer(1))
 }
 
@@ -124,14 +123,14 @@ fn rename(context: &mut Context<'_>, words: &[Bytes], replaces: bool) -> Result<
     if source == target || !replaces && context.store.get(target)?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    // A string must release its unique values first. A collection still needs its pages.
-    let is_string = item.kind == Kind::String;
-    if is_string {
-        context.store.set(source, None)?;
+    // A string must release its unique values first. Pages must stay until they are copied.
+    let has_pages = header_of(&item).page_count > 0;
+    if !has_pages {
+        context.set_as("rename_from", source, None)?;
     }
-    copy_item(context, source, item, target, true)?;
-    if !is_string {
-        context.store.set(source, None)?;
+    copy_item(context, source, item, target, "rename_to")?;
+    if has_pages {
+        context.set_as("rename_from", source, None)?;
     }
     Ok(Reply::Integer(1))
 }
@@ -155,26 +154,26 @@ fn copy(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         return Err(Error::new("source and destination objects are the same"));
     }
     let Some(item) = context.store.get(source)? else { return Ok(Reply::Integer(0)) };
-    Ok(Reply::Integer(copy_item(context, source, item, target, replaces)?.into()))
+    if !replaces && context.store.get(target)?.is_some() {
+        return Ok(Reply::Integer(0));
+    }
+    copy_item(context, source, item, target, "copy_to")?;
+    Ok(Reply::Integer(1))
 }
 
-/// Copies an item with its pages. Returns false if the target exists and must not be replaced.
+/// Copies an item with its pages.
 fn copy_item(
     context: &mut Context<'_>,
     source: &Bytes,
     item: Item,
     target: &Bytes,
-    replaces: bool,
-) -> Result<bool> {
-    if !replaces && context.store.get(target)?.is_some() {
-        return Ok(false);
-    }
+    event: &str,
+) -> Result<()> {
     if header_of(&item).page_count > 0 {
-        Collection::of_item(context, source, item)?.copy_to(context, target)?;
+        Collection::of_item(context, source, item)?.copy_to(context, target, event)
     } else {
-        context.store.set(target, Some(item))?;
+        context.set_as(event, target, Some(item))
     }
-    Ok(true)
 }
 
 /// A string has neither pages nor elements.
@@ -232,14 +231,12 @@ fn time(context: &mut Context<'_>, _: &[Bytes]) -> Result<Reply> {
     Ok(Reply::Array([now_ms / 1000, now_ms % 1000 * 1000].map(|part| Reply::bulk(part.to_string())).into()))
 }
 
-/// The message is delivered after the commit, so the number of its receivers is not known.
-fn publish(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
+fn publish(context: &mut Context<'_>, words: &[Bytes], is_shard: bool) -> Result<Reply> {
     if !context.environment.may_write(word(words, 1)) {
         let message = "NOPERM this user has no permissions to access one of the channels used as arguments";
         return Err(Error::with_code(message));
     }
-    context.publish(word(words, 1), word(words, 2))?;
-    Ok(Reply::Integer(0))
+    context.store.publish(word(words, 1), word(words, 2), is_shard).map(Reply::length)
 }
 
 #[cfg(test)]

@@ -18,10 +18,13 @@ mod bits;
 pub mod collection;
 mod context;
 pub mod decimal;
+mod dump;
 mod error;
+pub mod events;
 mod expiry;
 pub mod glob;
 mod hashes;
+mod hyperloglog;
 mod key_search;
 mod keys;
 mod lcs;
@@ -30,6 +33,7 @@ mod members;
 pub mod memory;
 mod node;
 mod pages;
+pub mod rdb;
 pub mod reply;
 pub mod scripts;
 mod sets;
@@ -48,11 +52,12 @@ pub mod values;
 pub use context::{Context, Environment, has_prefix};
 pub use error::{Error, Result};
 pub use reply::Reply;
+pub use sort::sort_target;
 pub use spec::{Command, Spec};
 pub use store::{COPIED_BYTES_PER_WORK, Item, Kind, Store};
 
 /// The commands of all types.
-const COMMANDS: [&[Command]; 13] = [
+const COMMANDS: [&[Command]; 15] = [
     keys::COMMANDS,
     key_search::COMMANDS,
     strings::COMMANDS,
@@ -66,6 +71,8 @@ const COMMANDS: [&[Command]; 13] = [
     streams::COMMANDS,
     scripts::COMMANDS,
     transfer::COMMANDS,
+    dump::COMMANDS,
+    hyperloglog::COMMANDS,
 ];
 
 static BY_NAME: std::sync::LazyLock<spec::Index<spec::Handler>> =

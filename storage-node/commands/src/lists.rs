@@ -61,6 +61,14 @@ impl End {
         ends.into_iter().find(|(name, _)| is(word, name)).map(|(_, end)| end).ok_or_else(Error::syntax)
     }
 
+    fn push_event(self) -> &'static str {
+        if self == Left { "lpush" } else { "rpush" }
+    }
+
+    fn pop_event(self) -> &'static str {
+        if self == Left { "lpop" } else { "rpop" }
+    }
+
     /// The end at which a search with a signed count begins.
     fn of_sign(count: i64) -> Self {
         if count < 0 { Right } else { Left }
@@ -157,7 +165,7 @@ fn push(context: &mut Context<'_>, words: &[Bytes], end: End, creates: bool) -> 
         add(context, &mut list, end, element.clone())?;
     }
     let length = list.len();
-    list.save(context)?;
+    list.save_as(end.push_event(), context)?;
     Ok(Reply::length(length))
 }
 
@@ -174,13 +182,13 @@ fn pop(context: &mut Context<'_>, words: &[Bytes], end: End) -> Result<Reply> {
 
 /// `None`: the key does not exist.
 fn pop_from(context: &mut Context<'_>, key: &Bytes, end: End, count: u64) -> Result<Option<Vec<Reply>>> {
-    let mut list = open(context, key)?;
+    let mut list = Collection::open_awaited(context, key, Kind::List)?;
     if !list.exists() {
         return Ok(None);
     }
     let elements = take(context, &mut list, end, count)?;
     if !elements.is_empty() {
-        list.save(context)?;
+        list.save_as(end.pop_event(), context)?;
     }
     Ok(Some(elements.into_iter().map(Reply::Bulk).collect()))
 }
@@ -245,20 +253,20 @@ fn move_element(
     to: End,
     timeout: Option<Duration>,
 ) -> Result<Reply> {
-    let mut source = open(context, word(words, 1))?;
+    let mut source = Collection::open_awaited(context, word(words, 1), Kind::List)?;
     let Some(element) = take(context, &mut source, from, 1)?.pop() else {
         return context.block(timeout, words, if timeout.is_some() { Reply::NullArray } else { Reply::Null });
     };
     // A list that is rotated must not be saved in between: without elements, it would lose its TTL.
-    let mut target = if word(words, 1) == word(words, 2) {
-        source
+    if word(words, 1) == word(words, 2) {
+        add(context, &mut source, to, element.clone())?;
+        context.store.notify(word(words, 1), to.push_event());
     } else {
-        let target = open(context, word(words, 2))?;
-        source.save(context)?;
-        target
-    };
-    add(context, &mut target, to, element.clone())?;
-    target.save(context)?;
+        let mut target = open(context, word(words, 2))?;
+        add(context, &mut target, to, element.clone())?;
+        target.save_as(to.push_event(), context)?;
+    }
+    source.save_as(from.pop_event(), context)?;
     Ok(Reply::Bulk(element))
 }
 

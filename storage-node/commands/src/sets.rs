@@ -104,9 +104,9 @@ fn smove(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let (mut target, key) = (open(context, word(words, 2))?, key_of(word(words, 3)));
     let is_found = source.tree(context, 0).remove(&key)?.is_some();
     if is_found && word(words, 1) != word(words, 2) {
-        source.save(context)?;
+        source.save_as("srem", context)?;
         if add(context, &mut target, key)? {
-            target.save(context)?;
+            target.save_as("sadd", context)?;
         }
     }
     Ok(Reply::Integer(is_found.into()))

@@ -52,6 +52,11 @@ impl<'w> Options<'w> {
     }
 }
 
+/// The key after STORE, if the words are a SORT.
+pub fn sort_target(words: &[Bytes]) -> Option<&Bytes> {
+    Options::parse(rest(words, 2), is(word(words, 0), "sort")).ok()?.target
+}
+
 fn sort(context: &mut Context<'_>, words: &[Bytes], may_store: bool) -> Result<Reply> {
     let options = Options::parse(rest(words, 2), may_store)?;
     if let Some(target) = options.target {
@@ -82,7 +87,7 @@ fn sort(context: &mut Context<'_>, words: &[Bytes], may_store: bool) -> Result<R
         list.tree(context, 0).insert_at(rank, value.unwrap_or_default())?;
     }
     if length > 0 || context.store.get(target)?.is_some() {
-        list.save(context)?;
+        list.save_as("sortstore", context)?;
     }
     Ok(Reply::count(length))
 }
@@ -148,9 +153,6 @@ fn look_up(context: &mut Context<'_>, pattern: &[u8], element: &Bytes) -> Result
 /// A string, or a field of a hash. A key of another type counts as absent.
 fn read(context: &mut Context<'_>, key: &Bytes, field: Option<&[u8]>) -> Result<Option<Bytes>> {
     check_right(context.environment.may_read(key))?;
-    if key.is_empty() {
-        return Ok(None);
-    }
     match (context.store.get(key)?, field) {
         (Some(item), None) if item.kind == Kind::String => Ok(Some(item.value)),
         (Some(item), Some(field)) if item.kind == Kind::Hash => {

@@ -133,7 +133,7 @@ fn add(context: &mut Context<'_>, words: &[Bytes], increments: bool) -> Result<R
             *if before.is_some() { &mut updated } else { &mut added } += 1;
         }
     }
-    set.save(context)?;
+    set.save_as(if increments { "zincr" } else { "zadd" }, context)?;
     Ok(if increments {
         score_reply(last_score)
     } else {
@@ -259,10 +259,13 @@ fn pop_from_first(
     count: u64,
 ) -> Result<Option<(Reply, Vec<Element>)>> {
     for key in keys {
+        if context.keeps_waiting_for(key, Kind::SortedSet)? {
+            continue;
+        }
         let mut set = SortedSet::open(context, key)?;
         if set.len() > 0 {
             let elements = set.drain(context, end.take(0..set.len(), 0, count), end)?;
-            set.save(context)?;
+            set.save_as(if end == End::Min { "zpopmin" } else { "zpopmax" }, context)?;
             return Ok(Some((Reply::Bulk(key.clone()), elements)));
         }
     }
@@ -286,8 +289,8 @@ fn elements_reply(elements: Vec<Element>, with_scores: bool) -> Reply {
 }
 
 /// The score in an entry of the first tree, as a word of EXPORTPART.
-pub(crate) fn export_score(value: &[u8]) -> Reply {
-    Reply::bulk(format_double(decode_score(value)))
+pub(crate) fn export_score(value: &[u8]) -> Bytes {
+    format_double(decode_score(value)).into()
 }
 
 /// Adds the elements of IMPORTPART to a sorted set, and saves it.
@@ -297,7 +300,7 @@ pub(crate) fn import(context: &mut Context<'_>, collection: Collection, elements
         let [member, score] = *element else { return Err(Error::invalid_element("zset")) };
         set.insert(context, member, float(score)?)?;
     }
-    set.save(context)
+    set.save_as("restore", context)
 }
 
 #[cfg(test)]

@@ -59,6 +59,18 @@ pub trait Store {
     /// if their number is above the [page count](crate::collection::Header) of the new item.
     fn set(&mut self, key: &Bytes, item: Option<Item>) -> Result<()>;
 
+    /// Adds keyspace events to the next change of a key, separated by spaces. Without a call, the event is `set`
+    /// or `del`.
+    fn notify(&mut self, _key: &Bytes, _events: &str) {}
+
+    /// Publishes a message with the commit. Returns the number of subscribers.
+    fn publish(&mut self, channel: &Bytes, payload: &Bytes, _is_shard: bool) -> Result<u64> {
+        self.add_output(channel.len() + payload.len()).map(|()| 0)
+    }
+
+    /// Sets whether items are read for the client. Those count as hits or misses, and it may cache them.
+    fn set_reading(&mut self, _is_reading: bool) {}
+
     /// Extends the TTL of a key whose value is read, if its table does that.
     fn touch(&mut self, key: &Bytes) -> Result<()>;
 

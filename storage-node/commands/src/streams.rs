@@ -86,8 +86,8 @@ fn xadd(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     }
     let id = requested.after(stream.last_id, context.store.now_ms())?;
     stream.append(context, id, fields)?;
-    options.trim(context, &mut stream)?;
-    stream.save(context)?;
+    let trimmed = options.trim(context, &mut stream)?;
+    stream.save_as(if trimmed > 0 { "xadd xtrim" } else { "xadd" }, context)?;
     Ok(id.reply())
 }
 
@@ -122,7 +122,7 @@ fn xdel(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         }
     }
     let deleted = before - stream.len();
-    stream.save(context)?;
+    stream.save_as(context.name, context)?;
     Ok(Reply::length(deleted))
 }
 
@@ -134,7 +134,7 @@ fn xtrim(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     options.check()?;
     let mut stream = Stream::open(context, word(words, 1))?;
     let removed = options.trim(context, &mut stream)?;
-    stream.save(context)?;
+    stream.save_as(context.name, context)?;
     Ok(Reply::length(removed))
 }
 
@@ -170,7 +170,7 @@ fn xsetid(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     if max_deleted_id != Id::MIN {
         stream.max_deleted_id = max_deleted_id;
     }
-    stream.save(context)?;
+    stream.save_as(context.name, context)?;
     Ok(Reply::OK)
 }
 

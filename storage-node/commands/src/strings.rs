@@ -92,6 +92,7 @@ pub(crate) fn check_length(context: &Context<'_>, length: usize) -> Result<()> {
 /// Writes a string. It keeps the TTL and the content type of `current`; without it, it gets the default TTL.
 pub(crate) fn write(
     context: &mut Context<'_>,
+    event: &str,
     key: &Bytes,
     current: Option<Item>,
     value: Bytes,
@@ -99,7 +100,7 @@ pub(crate) fn write(
     check_length(context, value.len())?;
     let (expires_at_ms, content) =
         current.map_or_else(|| (context.default_expiry_ms(), 0), |item| (item.expires_at_ms, item.content));
-    context.store.set(key, Some(Item { kind: Kind::String, expires_at_ms, value, content }))
+    context.set_as(event, key, Some(Item { kind: Kind::String, expires_at_ms, value, content }))
 }
 
 /// The indexes from `start` to `end`, both included. Unlike in a list, a too low end counts as 0.
@@ -143,12 +144,14 @@ fn strlen(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn getdel(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
+    context.store.set_reading(true);
     let Some(item) = context.item_of(word(words, 1), Kind::String)? else { return Ok(Reply::Null) };
     context.store.set(word(words, 1), None)?;
     Ok(Reply::Bulk(item.value))
 }
 
 fn getex(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
+    context.store.set_reading(true);
     let Some(expiry) = Options::parse(rest(words, 2), true)?.expiry else { return get(context, words) };
     let Some(item) = context.item_of(word(words, 1), Kind::String)? else { return Ok(Reply::Null) };
     let expires_at_ms = match expiry {
@@ -156,7 +159,7 @@ fn getex(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         Expiry::Keep | Expiry::Persist => 0,
     };
     if expires_at_ms > 0 || item.expires_at_ms > 0 {
-        context.store.set(word(words, 1), Some(Item { expires_at_ms, ..item.clone() }))?;
+        context.set_expiry(word(words, 1), item.clone(), expires_at_ms)?;
     }
     Ok(Reply::Bulk(item.value))
 }
@@ -216,6 +219,10 @@ fn replace(
         let expires_at_ms =
             current.as_ref().filter(|_| keeps_ttl).map_or(expires_at_ms, |item| item.expires_at_ms);
         let item = Item { kind: Kind::String, expires_at_ms, value: value.clone(), content: 0 };
+        if matches!(options.expiry, Some(Expiry::Time(..))) {
+            let is_live = expires_at_ms > context.store.now_ms();
+            context.store.notify(key, if is_live { "set expire" } else { "set expire expired" });
+        }
         context.store.set(key, Some(item))?;
     }
     Ok(match (options.returns_previous, applies) {
@@ -228,7 +235,7 @@ fn replace(
 fn mset(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let pairs = pairs(words, 1)?;
     pairs.iter().try_for_each(|[_, value]| check_length(context, value.len()))?;
-    pairs.iter().try_for_each(|[key, value]| write(context, key, None, value.clone()))?;
+    pairs.iter().try_for_each(|[key, value]| write(context, "set", key, None, value.clone()))?;
     Ok(Reply::OK)
 }
 
@@ -253,7 +260,7 @@ fn decrby(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 fn increment(context: &mut Context<'_>, words: &[Bytes], by: i64) -> Result<Reply> {
     let current = context.item_of(word(words, 1), Kind::String)?;
     let sum = values::add_integer(current.as_ref().map(|item| &item.value[..]), by)?;
-    write(context, word(words, 1), current, sum.to_string().into())?;
+    write(context, "incrby", word(words, 1), current, sum.to_string().into())?;
     Ok(Reply::Integer(sum))
 }
 
@@ -262,7 +269,7 @@ fn incrbyfloat(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     context.store.charge(DECIMAL_WORK_BYTES)?;
     let value = current.as_ref().map(|item| &item.value[..]);
     let sum = Bytes::from(values::add_decimal(value, word(words, 2), context.environment.max_value_bytes)?);
-    write(context, word(words, 1), current, sum.clone())?;
+    write(context, "incrbyfloat", word(words, 1), current, sum.clone())?;
     Ok(Reply::Bulk(sum))
 }
 
@@ -271,7 +278,7 @@ fn append(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let value =
         values::append(value_of(current.as_ref()), word(words, 2), context.environment.max_value_bytes)?;
     let length = value.len();
-    write(context, word(words, 1), current, value)?;
+    write(context, "append", word(words, 1), current, value)?;
     Ok(Reply::count(length))
 }
 
@@ -285,7 +292,7 @@ fn setrange(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let value =
         values::overwrite(value_of(current.as_ref()), offset, part, context.environment.max_value_bytes)?;
     let length = value.len();
-    write(context, word(words, 1), current, value)?;
+    write(context, "setrange", word(words, 1), current, value)?;
     Ok(Reply::count(length))
 }
 

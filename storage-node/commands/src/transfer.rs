@@ -2,8 +2,8 @@
 //! does not have them.
 //!
 //! ```text
-//!   EXPORTPART key cursor  ─▶  type │ TTL in ms or null │ next cursor │ [[word …] …]
-//!   IMPORTPART key type id part [NX] [MORE] [PX ms] ELEMENTS (count word …) …
+//!   EXPORTPART key cursor  ─▶  type │ TTL in ms or null │ next cursor │ [[word …] …] │ expiry time or null
+//!   IMPORTPART key type id part [NX] [MORE] [PX ms | PXAT ms] ELEMENTS (count word …) …
 //! ```
 //!
 //! An element consists of words: one in a list or set, a field and its value, or a member and its score. Those of a
@@ -21,6 +21,7 @@ use crate::arguments::{is, non_negative, rest, word};
 use crate::collection::{Collection, Entry};
 use crate::expiry::Unit;
 use crate::members::{MAX_SMALL_MEMBERS, all_entries, key_of, member_of};
+use crate::rdb::Element;
 use crate::spec::Access::{Read, Write};
 use crate::spec::Keys;
 use crate::{Command, Context, Error, Kind, Reply, Result, hashes, sorted_sets, streams};
@@ -53,9 +54,7 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     if kind == Kind::String {
         return Err(Error::wrong_type());
     }
-    if INCOMPLETE_MS.contains(&expires_at_ms) {
-        return Err(Error::new("the collection is incomplete: finish its import, or delete it"));
-    }
+    check_complete(expires_at_ms)?;
     let mut collection = Collection::of_item(context, key, item)?;
     let (first_tree, mut from) =
         word(words, 2).split_first().map_or((0, &[][..]), |(tree, from)| (*tree, from));
@@ -70,7 +69,7 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         let ranks = rank..tree.len();
         tree.scan(ranks, false, |context, entry| {
             let element = element_of(kind, number, entry).ok_or_else(|| context.store.damaged(key))?;
-            let element = Reply::Array(element);
+            let element = reply_of(element);
             bytes += element.held_bytes();
             if bytes > MAX_PART_BYTES && !elements.is_empty() {
                 let rank = rank.to_be_bytes();
@@ -86,7 +85,9 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
             break;
         }
         if kind == Kind::Stream && number == 0 {
-            elements.push(streams::export_ids(&collection).ok_or_else(|| context.store.damaged(key))?);
+            elements.push(
+                streams::export_ids(&collection).map(reply_of).ok_or_else(|| context.store.damaged(key))?,
+            );
         }
         from = &[];
     }
@@ -94,24 +95,42 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     if kind == Kind::Hash && length <= MAX_SMALL_MEMBERS && elements.len() as u64 == length {
         // Applications rely on the order of a small hash.
         let entries = all_entries(context, &mut collection)?;
-        elements = entries.iter().filter_map(|entry| element_of(kind, 0, entry)).map(Reply::Array).collect();
+        elements = entries.iter().filter_map(|entry| element_of(kind, 0, entry)).map(reply_of).collect();
     }
-    let ttl = match expires_at_ms {
-        0 => Reply::Null,
-        _ => Reply::length(expires_at_ms.saturating_sub(context.store.now_ms())),
+    let [ttl, deadline] = match expires_at_ms {
+        0 => [Reply::Null, Reply::Null],
+        _ => [expires_at_ms.saturating_sub(context.store.now_ms()), expires_at_ms].map(Reply::length),
     };
-    Ok(Reply::Array(vec![Reply::bulk(kind.name()), ttl, Reply::bulk(cursor), Reply::Array(elements)]))
+    Ok(Reply::Array(vec![
+        Reply::bulk(kind.name()),
+        ttl,
+        Reply::bulk(cursor),
+        Reply::Array(elements),
+        deadline,
+    ]))
+}
+
+/// Fails for a collection whose import has not ended.
+pub(crate) fn check_complete(expires_at_ms: u64) -> Result<()> {
+    if INCOMPLETE_MS.contains(&expires_at_ms) {
+        return Err(Error::new("the collection is incomplete: finish its import, or delete it"));
+    }
+    Ok(())
 }
 
 /// The words for an entry of a tree. `None`: it is damaged.
-fn element_of(kind: Kind, tree: u8, (key, value): &Entry) -> Option<Vec<Reply>> {
+pub(crate) fn element_of(kind: Kind, tree: u8, (key, value): &Entry) -> Option<Element> {
     Some(match kind {
-        Kind::String | Kind::List => vec![Reply::Bulk(value.clone())],
-        Kind::Set => vec![Reply::Bulk(member_of(key))],
-        Kind::Hash => vec![Reply::Bulk(member_of(key)), Reply::Bulk(hashes::value_of(value))],
-        Kind::SortedSet => vec![Reply::Bulk(member_of(key)), sorted_sets::export_score(value)],
+        Kind::String | Kind::List => vec![value.clone()],
+        Kind::Set => vec![member_of(key)],
+        Kind::Hash => vec![member_of(key), hashes::value_of(value)],
+        Kind::SortedSet => vec![member_of(key), sorted_sets::export_score(value)],
         Kind::Stream => streams::export_element(tree, key.clone(), value.clone())?,
     })
+}
+
+fn reply_of(element: Element) -> Reply {
+    Reply::Array(element.into_iter().map(Reply::Bulk).collect())
 }
 
 /// Part 0 replaces any value of the key. With NX it replaces only an incomplete collection, and otherwise replies 0.
@@ -138,12 +157,21 @@ fn import_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         true => waiting_for(part + 1),
         false => options.expires_at_ms.unwrap_or_else(|| context.default_expiry_ms()),
     };
-    match kind {
-        Kind::SortedSet => sorted_sets::import(context, collection, &elements)?,
-        Kind::Stream => streams::import(context, key, collection, &elements)?,
-        _ => import_plain(context, collection, &elements)?,
+    import(context, key, collection, &elements).map(|()| Reply::Integer(1))
+}
+
+/// Adds elements to a collection, and saves it.
+pub(crate) fn import(
+    context: &mut Context<'_>,
+    key: &Bytes,
+    collection: Collection,
+    elements: &[&[Bytes]],
+) -> Result<()> {
+    match collection.kind() {
+        Kind::SortedSet => sorted_sets::import(context, collection, elements),
+        Kind::Stream => streams::import(context, key, collection, elements),
+        _ => import_plain(context, collection, elements),
     }
-    Ok(Reply::Integer(1))
 }
 
 /// Adds elements to a hash, list or set, and saves it.
@@ -164,7 +192,7 @@ fn import_plain(context: &mut Context<'_>, mut collection: Collection, elements:
             _ => return Err(Error::invalid_element(kind.name())),
         }
     }
-    collection.save(context)
+    collection.save_as("restore", context)
 }
 
 /// Parses the options. Returns the words after ELEMENTS too.
@@ -181,9 +209,9 @@ fn parse_options<'w>(context: &Context<'_>, mut words: &'w [Bytes]) -> Result<(I
                 options.has_more = true;
                 others
             }
-            [name, ttl, others @ ..] if is(name, "PX") => {
-                options.expires_at_ms =
-                    Some(Unit::Milliseconds.parse_positive(context, ttl, b"importpart")?);
+            [name, ttl, others @ ..] => {
+                let unit = Unit::of_option(name).ok_or_else(Error::syntax)?;
+                options.expires_at_ms = Some(unit.parse_positive(context, ttl, b"importpart")?);
                 others
             }
             _ => return Err(Error::syntax()),

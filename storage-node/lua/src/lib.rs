@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use crate::cache::Cache;
 use crate::interpreter::Interpreter;
 use crate::program::Program;
-pub use crate::program::{DIGEST_BYTES, compilation_bytes};
+pub use crate::program::{DIGEST_BYTES, compilation_bytes, digest};
 
 mod budget;
 mod cache;

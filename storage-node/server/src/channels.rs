@@ -1,19 +1,17 @@
-//! Publishes messages, for Redis connections and for the scripts of all protocols.
+//! Checks channels, and publishes messages outside of scripts and transactions.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use placement::TableName;
 use proto::v1::{Failure, Limit, PubSubChannel, PublishedMessage};
 use proto::{Right, failure};
+use state_machine::partition::execution::CHANNEL_OVERHEAD_BYTES;
 use storage_node::node::Member;
 use storage_node::security::access::Action;
 
 use crate::Operations;
 
-/// The most bytes of a channel in addition to the key: `__keyspace@TABLE__:`.
-const CHANNEL_OVERHEAD_BYTES: usize = TableName::MAX_LENGTH + 16;
 /// How long a command waits for a node that has just started to receive the users and the other nodes.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -24,10 +22,6 @@ pub async fn publish(
     payload: Bytes,
 ) -> Result<u64, Failure> {
     operations.admit(Action::Inspect)?;
-    deliver(operations, channel, payload).await
-}
-
-async fn deliver(operations: &Operations, channel: PubSubChannel, payload: Bytes) -> Result<u64, Failure> {
     let member = check(operations, std::slice::from_ref(&channel.name)).await?;
     let action = Action::Keys { table: &channel.table, prefix: &channel.name, right: Right::Write };
     operations.node().access.check(operations.protocol(), operations.caller(), action)?;
@@ -36,17 +30,6 @@ async fn deliver(operations: &Operations, channel: PubSubChannel, payload: Bytes
         return Err(failure::over_limit(Limit::MessageBytes, limit, actual));
     }
     Ok(member.broadcast.publish(PublishedMessage { channel: Some(channel), payload }).await)
-}
-
-/// Delivers the messages of scripts, whose effects are committed: a channel and a message in turn. No rate
-/// limit may refuse them any more.
-pub async fn publish_for_scripts(operations: &Operations, table: &str, published: &[Bytes]) {
-    for [name, message] in published.as_chunks().0 {
-        let channel = PubSubChannel { table: table.to_owned(), name: name.clone(), ..Default::default() };
-        if let Err(error) = deliver(operations, channel, message.clone()).await {
-            tracing::debug!(?error, "the message of a script was not published");
-        }
-    }
 }
 
 /// Checks the lengths of channels or patterns, waits until this node knows the rights of the caller, and

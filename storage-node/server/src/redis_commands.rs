@@ -17,9 +17,9 @@ use storage_node::router::Context;
 use storage_node::security::access::Caller;
 
 use self::reply_parser::ReplyParser;
+use crate::Operations;
 use crate::connection_memory::OPERATION_BYTES;
 use crate::connections::MemoryLimitReached;
-use crate::{Operations, channels};
 
 mod reply_parser;
 
@@ -55,9 +55,16 @@ pub async fn run(
         retry: retry.filter(|_| writes),
         ..ExecuteRequest::default()
     };
-    let mut response = operations.member()?.router.execute(context, request).await?;
-    channels::publish_for_scripts(operations, table, &response.published).await;
-    let mut parser = ReplyParser::new(response.replies.pop().unwrap_or_default());
+    let member = operations.member()?;
+    let mut response = member.router.execute(context, request).await?;
+    if let Some(position) = response.last_message {
+        member.await_message(table, position).await;
+    }
+    let reply = response.replies.pop().unwrap_or_default();
+    let metrics = operations.node().metrics.operations.table(table, || true).commands.of(spec.name);
+    metrics.latencies.record(context.received_at.elapsed());
+    metrics.failed.inc_by(reply.starts_with(b"-").into());
+    let mut parser = ReplyParser::new(reply);
     let memory = parser.needed_bytes();
     if memory > OPERATION_BYTES && reserve(memory).is_err() {
         return Err(if writes { failure::response_dropped() } else { failure::memory_limit_reached() });
@@ -75,8 +82,8 @@ pub fn check(operations: &Operations, table: &str, spec: &Spec, words: &[Bytes])
         return Err(failure::invalid(format!("a command has at most {MAX_COMMAND_KEYS} keys")));
     }
     let member = operations.member()?;
-    // Some libraries pass empty keys to scripts that do not use them.
-    for key in keys.filter(|key| spec.access != Access::Script || !key.is_empty()) {
+    // Unlike the other APIs, Redis has an empty key.
+    for key in keys.filter(|key| !key.is_empty()) {
         member.router.limits().check_key(key)?;
     }
     Ok(())

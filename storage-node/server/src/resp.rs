@@ -14,35 +14,45 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proto::v1::Failure;
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
 use storage_node::seams::clock;
+use storage_node::security::access::Action;
+use storage_node::watch::shared::SharedWatches;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::clients::Clients;
+use self::key_counts::KeyCounts;
 use self::random_keys::RandomKeys;
+use self::tracking::TrackedTable;
 use crate::Operations;
 use crate::connections::{Connections, Listener, reject_with, serve};
 
 mod clients;
 mod cluster;
 mod command_batch;
+mod command_recorder;
+mod command_statistics;
 pub mod command_table;
+mod config;
 mod connection;
 mod cursors;
 mod databases;
 pub mod errors;
 mod info;
+mod key_counts;
 mod random_keys;
 mod reply_writer;
 mod retry;
 mod script_commands;
 mod server_commands;
 mod session;
-mod subscription_watch;
+mod slow_log;
 mod subscriptions;
 mod table_commands;
+mod tracking;
 
 pub mod parse;
 
@@ -57,11 +67,13 @@ const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_CLIENTS_REACHED: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// State that all Redis listeners of a node share.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Shared {
     connections: Arc<Connections>,
     clients: Arc<Clients>,
     random_keys: Arc<RandomKeys>,
+    key_counts: Arc<KeyCounts>,
+    tracked_tables: Arc<SharedWatches<TrackedTable>>,
     failure_logged_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -72,6 +84,8 @@ impl Shared {
             connections,
             clients: Arc::default(),
             random_keys: Arc::default(),
+            key_counts: Arc::default(),
+            tracked_tables: Arc::default(),
             failure_logged_at: Arc::default(),
         }
     }
@@ -105,6 +119,16 @@ impl RespServer {
     /// Whether clients are redirected to the node that leads a key's partition.
     fn redirects(&self) -> bool {
         self.operations.protocol() == Protocol::RedisCluster
+    }
+
+    /// Whether the caller has a right. This refuses no command, so the audit log gets no line.
+    fn permits(&self, action: Action<'_>) -> bool {
+        self.operations.node().access.policy().check(self.operations.caller(), action).is_ok()
+    }
+
+    /// Fails unless the caller has a right.
+    fn require(&self, action: Action<'_>) -> Result<(), Failure> {
+        self.operations.node().access.check(self.operations.protocol(), self.operations.caller(), action)
     }
 
     /// Serves connections until `stop` is cancelled.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 pub use backup_store::{Retention, Schedule, StoreUrl};
 use clap::{Arg, ArgAction, ValueEnum};
+pub use commands::events::EventFlags;
 pub use state_machine::access::SecurityMode;
 use units::{ByteSize, TimeSpan};
 
@@ -103,6 +104,7 @@ format_of!(u16, "N");
 format_of!(Address, "HOST:PORT");
 format_of!(OtlpEndpoint, "http://HOST:PORT");
 format_of!(Ratio, "RATIO");
+format_of!(EventFlags, "FLAGS");
 format_of!(Retention, "RULES");
 format_of!(Schedule, "CRON");
 format_of!(SecurityMode, "MODE");

@@ -15,7 +15,7 @@ use crate::control::node_calls::{Dispatch, NodeCall, RunningCall, handle};
 use crate::control::node_clock::NodeClock;
 use crate::observability::history::History;
 use crate::observability::slow::SlowOperations;
-use crate::pub_sub::Channels;
+use crate::pub_sub::{Channels, CommittedMessages};
 use crate::raft::Groups;
 use crate::repair::scrub::NodeScrub;
 use crate::scripts::Scripts;
@@ -27,6 +27,7 @@ pub type ClientList = OnceLock<Box<dyn Fn(&v1::ListClientsRequest) -> v1::ListCl
 pub struct Handlers {
     pub id: NodeId,
     pub channels: Arc<Channels>,
+    pub committed_messages: Arc<CommittedMessages>,
     pub client_list: Arc<ClientList>,
     pub groups: Arc<Groups>,
     pub saver: Arc<Saver>,
@@ -78,6 +79,10 @@ node_calls! {
     MetricsRequest -> v1::MetricsResponse: |node, call| Ok(node.history.read(call).await);
     ListSlowOperationsRequest -> ListSlowOperationsResponse:
         |node, _| Ok(ListSlowOperationsResponse { operations: node.slow.recent(), missing_nodes: Vec::new() });
+    ResetSlowLogRequest -> (): |node, _| {
+        node.slow.reset_commands();
+        Ok(())
+    };
     DeliverMessagesRequest -> v1::DeliverMessagesResponse: |node, call| {
         if NodeId::from_bytes(&call.node) == Some(node.id) {
             Ok(node.channels.receive(&call).await)
@@ -85,6 +90,11 @@ node_calls! {
             Err(failure::invalid("the messages are for another node"))
         }
     };
+    AwaitMessageRequest -> (): |node, call| {
+        node.committed_messages.await_delivery(&call).await;
+        Ok(())
+    };
+    ReportSubscribersRequest -> v1::ReportSubscribersResponse: |node, call| Ok(node.channels.remote.receive(call));
     ListSubscriptionsRequest -> v1::ListSubscriptionsResponse: |node, call| Ok(node.channels.list(&call).await);
     ListClientsRequest -> v1::ListClientsResponse:
         |node, call| Ok(node.client_list.get().map(|list| list(&call)).unwrap_or_default());

@@ -54,7 +54,7 @@ impl Member {
     }
 
     /// The last slow operations of the cluster, newest first. The keys are missing that the caller may not
-    /// read.
+    /// read. Only administrators see the scripts and the connections of other users.
     pub(super) async fn list_slow_operations(
         &self,
         context: &Context,
@@ -77,6 +77,18 @@ impl Member {
             access.knows_rights_of(&context.caller) && policy.check(&context.caller, action).is_ok()
         };
         let map = self.router.map();
+        let is_admin = access.knows_rights_of(&context.caller)
+            && policy.check(&context.caller, Action::Administer).is_ok();
+        let redacted = |mut operation: SlowOperation| {
+            if !may_read(&operation) {
+                operation.key = None;
+            }
+            if !is_admin && operation.user != context.caller.user_name() {
+                let SlowOperation { script, user, client_address, client_name, .. } = &mut operation;
+                [script, user, client_address, client_name].into_iter().for_each(String::clear);
+            }
+            operation
+        };
         let mut listed = ListSlowOperationsResponse::default();
         for (node, response) in responses {
             let node = map.name_of(node);
@@ -86,11 +98,9 @@ impl Member {
             };
             let operations = response.operations.into_iter();
             let selected = operations.filter(|operation| table.is_empty() || operation.table == table);
-            listed.operations.extend(selected.map(|operation| SlowOperation {
-                node: node.clone(),
-                key: if may_read(&operation) { operation.key } else { None },
-                ..operation
-            }));
+            listed.operations.extend(
+                selected.map(|operation| SlowOperation { node: node.clone(), ..redacted(operation) }),
+            );
         }
         listed.operations.sort_by_key(|operation| Reverse(operation.ended_ms));
         listed.operations.truncate(if limit == 0 { usize::MAX } else { limit });

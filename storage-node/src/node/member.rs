@@ -32,7 +32,7 @@ use crate::control::node_clock::NodeClock;
 use crate::control::planner::Planner;
 use crate::observability::history::History;
 use crate::observability::metrics::{Lag, Metrics};
-use crate::pub_sub::Broadcast;
+use crate::pub_sub::{Broadcast, CommittedMessages};
 use crate::raft::groups::{self, Groups, GroupsError};
 use crate::raft::log::Log;
 use crate::raft::log::error::LogError;
@@ -53,6 +53,7 @@ use crate::seams::tasks::Tasks;
 use crate::seams::threads;
 
 mod background;
+mod subscribers;
 
 /// The timeout for active operations during the shutdown.
 const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -102,6 +103,7 @@ pub struct Member {
     pub node_calls: Arc<NodeCalls>,
     /// Sends published messages to all nodes.
     pub broadcast: Broadcast,
+    pub committed_messages: Arc<CommittedMessages>,
     pub saver: Arc<Saver>,
     pub clocks: NodeClock,
     /// The metrics of this node over time.
@@ -276,6 +278,7 @@ impl Member {
             slow: Arc::clone(&node.slow),
             traces: Arc::clone(&node.traces),
             scripts: Arc::clone(&scripts),
+            subscribers: Arc::clone(&node.channels) as _,
         });
         let (stores, disk) = (Arc::clone(&node.stores), Arc::clone(&node.disk));
         let saver = Saver::new(Arc::clone(&groups), stores, Arc::clone(&throttle), disk);
@@ -292,7 +295,11 @@ impl Member {
                 move || History::open(&node.folder.metrics(), node.cipher.as_ref(), node.clocks.wall_ms());
             Arc::new(threads::blocking(open).await)
         };
+        let closing = CancellationToken::new();
+        let committed_messages =
+            CommittedMessages::new(Arc::clone(&node.channels), Arc::clone(&router), closing.clone());
         let local = Arc::new(Handlers {
+            committed_messages: Arc::clone(&committed_messages),
             id,
             channels: Arc::clone(&node.channels),
             client_list: Arc::clone(&node.client_list),
@@ -327,9 +334,9 @@ impl Member {
         let planner = Planner::new(Arc::clone(&meta), node.settings.live.clone());
         let admin =
             ClusterAdmin::new(&meta, &node_calls, clocks.clone(), &backups, Arc::clone(&scrubber), &planner);
-        let closing = CancellationToken::new();
         let member = Arc::new(Self {
             broadcast: Broadcast::new(id, Arc::clone(&node.channels), Arc::clone(&router)),
+            committed_messages,
             planner,
             cluster,
             node: id,
@@ -358,6 +365,9 @@ impl Member {
         member.start_control(node, map_refresh);
         backups.start(&member.tasks);
         member.tasks.spawn("scrub", scrubber.run());
+        member
+            .tasks
+            .spawn("subscriber reports", Arc::clone(&member).report_subscribers(Arc::clone(&node.channels)));
         member.start_file_tasks(node, files);
         member.start_maintenance(node);
         let others = move || address_book.others(id);

@@ -35,7 +35,7 @@ impl Member {
                 self.router.count_quickly(&context, &request.name).await.ok()
             }
             KeyCounting::Exact => {
-                let keys = self.router.count(context, &request.name, false).await?;
+                let keys = self.router.count(context, &request.name, false).await?.keys;
                 Some(KeyCount { keys, is_estimate: false })
             }
         };

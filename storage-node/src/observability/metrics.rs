@@ -23,6 +23,7 @@ pub use operations::{InFlight, Operation, Operations, Outcome, TableMetrics, Tab
 pub use prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 pub use registry::Registry;
 
+pub mod commands;
 mod histogram;
 mod lag;
 mod operations;

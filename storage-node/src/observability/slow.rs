@@ -18,7 +18,7 @@ use crate::observability::Protocol;
 use crate::seams::clock::{self, WallClock};
 
 /// The number of operations in memory, and the maximum length of their keys.
-const MAX_RECENT: usize = 200;
+pub const MAX_RECENT: usize = 200;
 const MAX_RECENT_KEY_BYTES: usize = 256;
 /// The maximum number of lines per interval.
 const MAX_LINES: u32 = 10;
@@ -60,6 +60,18 @@ pub struct SlowOperation<'a> {
     pub attempts: u32,
     /// The node that the operation was forwarded to.
     pub forwarded_to: Option<String>,
+    pub redis: RedisCall<'a>,
+}
+
+/// A Redis command and its sender. What does not apply is empty.
+#[derive(Debug, Default)]
+pub struct RedisCall<'a> {
+    pub command: &'static str,
+    /// The digest of its script.
+    pub script: String,
+    pub user: &'a str,
+    pub client_address: &'a str,
+    pub client_name: String,
 }
 
 /// Limits the number of lines per interval.
@@ -130,6 +142,11 @@ impl SlowOperations {
         self.recent.lock().iter().cloned().collect()
     }
 
+    /// Forgets the slow Redis commands.
+    pub fn reset_commands(&self) {
+        self.recent.lock().retain(|operation| operation.command.is_empty());
+    }
+
     /// Logs the number of suppressed lines once the interval is over. Must be called regularly.
     pub fn report_suppressed(&self) {
         let rest = self.lines.lock().take_suppressed(clock::now());
@@ -156,6 +173,11 @@ impl SlowOperation<'_> {
             waited_us: micros(self.waited),
             attempts: self.attempts,
             forwarded_to: self.forwarded_to.clone().unwrap_or_default(),
+            command: self.redis.command.to_owned(),
+            script: self.redis.script.clone(),
+            user: self.redis.user.to_owned(),
+            client_address: self.redis.client_address.to_owned(),
+            client_name: self.redis.client_name.clone(),
         }
     }
 }
@@ -165,6 +187,11 @@ fn log(slow: &SlowOperation<'_>) {
     tracing::warn!(
         protocol = slow.protocol.label(),
         operation = slow.operation.label(),
+        command = if_present(slow.redis.command),
+        script = if_present(&slow.redis.script),
+        user = if_present(slow.redis.user),
+        client = if_present(slow.redis.client_address),
+        client_name = if_present(&slow.redis.client_name),
         table = slow.table,
         key = shorten_key(slow.key),
         bytes = slow.bytes,
@@ -175,6 +202,10 @@ fn log(slow: &SlowOperation<'_>) {
         forwarded_to = slow.forwarded_to,
         "slow operation"
     );
+}
+
+fn if_present(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
 }
 
 /// The beginning of a key as text.
@@ -243,6 +274,7 @@ mod tests {
             waited: Duration::ZERO,
             attempts: 1,
             forwarded_to: None,
+            redis: RedisCall::default(),
         });
     }
 

@@ -12,8 +12,11 @@ use proto::v1::{
     DeliverMessagesRequest, DeliverMessagesResponse, ListSubscriptionsRequest, ListSubscriptionsResponse,
     PubSubChannel, PublishedMessage, SubscriberCount, SubscriptionKind,
 };
+use state_machine::partition::execution::Subscribers;
 
 use super::pattern_index::{self, PatternIndex, REFERENCE_CHANNEL_BYTES, TooManyPatterns};
+use super::remote_subscribers::RemoteSubscribers;
+use super::subscriber_reports::{SubscriberReports, SubscriptionName};
 use crate::admission::pattern_pacer::{PatternPacer, StepCount};
 use crate::observability::metrics::Registry;
 use crate::security::access::{AccessControl, Caller};
@@ -34,6 +37,8 @@ pub struct Channels {
     pacer: Arc<PatternPacer>,
     /// The links from other nodes.
     links: Mutex<HashMap<u64, LinkPosition>>,
+    pub reports: SubscriberReports,
+    pub remote: RemoteSubscribers,
     pub(super) published: Counter,
     disconnected_as_slow: Counter,
     disconnected_after_loss: Counter,
@@ -95,6 +100,8 @@ impl Channels {
             patterns: RwLock::default(),
             pacer,
             links: Mutex::default(),
+            reports: SubscriberReports::default(),
+            remote: RemoteSubscribers::default(),
             published: registry.register("trilith_published_messages_total", help, &[], Counter::default()),
             disconnected_as_slow: disconnected("slow"),
             disconnected_after_loss: disconnected("lost"),
@@ -278,23 +285,37 @@ impl Channels {
         result
     }
 
-    fn remove(&self, subscriber: &Subscriber, kind: usize, name: &Bytes) {
+    fn remove(&self, subscriber: &Subscriber, kind: SubscriptionKind, name: &Bytes) {
         let id = subscriber.id;
         let table = &*subscriber.table;
-        if kind == SubscriptionKind::Pattern as usize {
+        if kind == SubscriptionKind::Pattern {
             self.change_patterns(table, &subscriber.pattern_user, |index| index.remove(id, name));
         }
         let mut subscriptions = self.subscriptions.write();
-        let Some(tables) = subscriptions.get_mut(kind) else { return };
+        let Some(tables) = subscriptions.get_mut(kind as usize) else { return };
         let Some(by_name) = tables.get_mut(table) else { return };
         let Some(subscribers) = by_name.get_mut(name) else { return };
-        subscribers.remove(&id);
+        if subscribers.remove(&id).is_some() {
+            subscriber.report(kind, name, -1);
+        }
         if subscribers.is_empty() {
             by_name.remove(name);
         }
         if by_name.is_empty() {
             tables.remove(table);
         }
+    }
+}
+
+impl Subscribers for Channels {
+    fn count(&self, channel: &PubSubChannel, steps: &mut usize) -> u64 {
+        let policy = self.access.policy();
+        let may_read = |user: &str| policy.grants_read(user, &channel.table, &channel.name);
+        let mut pattern_steps = StepCount::default();
+        let mut count = self.remote.count(channel, may_read, &mut pattern_steps);
+        self.for_each_receiver(channel, &mut pattern_steps, |_, _, _| count += 1);
+        *steps += pattern_steps.0 + count as usize;
+        count
     }
 }
 
@@ -326,21 +347,33 @@ impl Subscriber {
     pub fn add(&mut self, kind: SubscriptionKind, name: Bytes) -> bool {
         let mut subscriptions = self.channels.subscriptions.write();
         let by_name = subscriptions[kind as usize].entry(self.table.to_string()).or_default();
-        by_name.entry(name.clone()).or_default().insert(self.id, Arc::clone(&self.inbox));
+        if by_name.entry(name.clone()).or_default().insert(self.id, Arc::clone(&self.inbox)).is_none() {
+            self.report(kind, &name, 1);
+        }
         self.names[kind as usize].insert(name)
     }
 
     /// Unsubscribes, and returns whether there was such a subscription.
     pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) -> bool {
-        self.channels.remove(self, kind as usize, name);
+        self.channels.remove(self, kind, name);
         self.names[kind as usize].remove(name)
+    }
+
+    /// Records that the connection closes, because it may have missed a message.
+    pub fn count_loss(&self) {
+        self.channels.disconnected_after_loss.inc();
+    }
+
+    fn report(&self, kind: SubscriptionKind, name: &Bytes, subscribers: i64) {
+        let name = SubscriptionName { table: &self.table, kind, user: &self.pattern_user, name };
+        self.channels.reports.change(name, subscribers);
     }
 }
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
-        for (kind, names) in self.names.iter().enumerate() {
-            names.iter().for_each(|name| self.channels.remove(self, kind, name));
+        for kind in [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::Shard] {
+            self.names(kind).iter().for_each(|name| self.channels.remove(self, kind, name));
         }
     }
 }

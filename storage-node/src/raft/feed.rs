@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::PartitionId;
-use state_machine::change::{ChangeRef, StoredChange};
+use state_machine::change::{ChangeKind, ChangeRef};
 use state_machine::partition::history::FeedChanges;
 use state_machine::watch::interest::Interest;
 use tokio::sync::Notify;
@@ -54,7 +54,8 @@ struct Index {
     keys: HashMap<Bytes, Arc<Queue>>,
     /// By length, so that a key needs one lookup for each distinct prefix length.
     prefixes: BTreeMap<usize, HashMap<Bytes, Arc<Queue>>>,
-    ranges: Vec<Arc<Queue>>,
+    /// Ranges, and messages.
+    others: Vec<Arc<Queue>>,
     running: bool,
     /// Changes up to this revision may be missing in all queues, because some happened in another
     /// partition.
@@ -95,6 +96,10 @@ impl Feed {
         inbox.counter = counter;
         if !inbox.has_subscribers {
             self.dispatched_up_to.store(counter, Ordering::Release);
+            return;
+        }
+        // Most entries of a table that is watched only for its messages have none.
+        if fresh.is_empty() && !inbox.gap {
             return;
         }
         inbox.bytes += fresh.iter().map(FeedChanges::size).sum::<usize>();
@@ -237,12 +242,12 @@ fn sort_changes(fresh: Vec<FeedChanges>) -> Vec<ChangeRef> {
 
 impl Index {
     fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.prefixes.is_empty() && self.ranges.is_empty()
+        self.keys.is_empty() && self.prefixes.is_empty() && self.others.is_empty()
     }
 
     fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         let prefixes = self.prefixes.values().flat_map(HashMap::values);
-        self.keys.values().chain(prefixes).chain(&self.ranges)
+        self.keys.values().chain(prefixes).chain(&self.others)
     }
 
     fn queue_for(&mut self, interest: &Interest, since: u64, memory: Reservation) -> Arc<Queue> {
@@ -265,14 +270,16 @@ impl Index {
                 let of_length = self.prefixes.entry(prefix.len()).or_default();
                 Arc::clone(of_length.entry(prefix.clone()).or_insert_with(make))
             }
-            Interest::Range(..) => match self.ranges.iter().find(|queue| queue.interest == *interest) {
-                Some(queue) => Arc::clone(queue),
-                None => {
-                    let queue = make();
-                    self.ranges.push(Arc::clone(&queue));
-                    queue
+            Interest::Range(..) | Interest::Messages => {
+                match self.others.iter().find(|queue| queue.interest == *interest) {
+                    Some(queue) => Arc::clone(queue),
+                    None => {
+                        let queue = make();
+                        self.others.push(Arc::clone(&queue));
+                        queue
+                    }
                 }
-            },
+            }
         }
     }
 
@@ -287,15 +294,20 @@ impl Index {
                     }
                 }
             }
-            Interest::Range(..) => self.ranges.retain(|queue| queue.interest != *interest),
+            Interest::Range(..) | Interest::Messages => {
+                self.others.retain(|queue| queue.interest != *interest);
+            }
         }
     }
 
     fn for_each_match(&self, seen: &ChangeRef, mut met: impl FnMut(&Arc<Queue>)) {
-        let Some(key) = seen.change().map(StoredChange::key) else { return };
-        // The clearing of a bucket matches every interest.
-        let Some(key) = key else {
-            self.queues().for_each(met);
+        let Some(change) = seen.change() else { return };
+        let selects = |queue: &&Arc<Queue>| queue.interest.selects(&change.kind);
+        let Some(key) = change.key() else {
+            match change.kind {
+                ChangeKind::Message(_) => self.others.iter().filter(selects).for_each(met),
+                _ => self.queues().filter(selects).for_each(met),
+            }
             return;
         };
         if let Some(queue) = self.keys.get(key) {
@@ -306,7 +318,7 @@ impl Index {
                 met(queue);
             }
         }
-        self.ranges.iter().filter(|queue| queue.interest.matches(key)).for_each(met);
+        self.others.iter().filter(selects).for_each(met);
     }
 }
 
@@ -385,10 +397,8 @@ impl Drop for Subscription {
 mod tests {
     use std::time::Duration;
 
-    use state_machine::change::ChangeKind;
-
     use placement::Bucket;
-    use state_machine::change::ChangeSet;
+    use state_machine::change::{ChangeSet, StoredChange};
 
     use super::*;
     use crate::memory::{Pool, Purpose, UserId};
@@ -402,7 +412,7 @@ mod tests {
     fn fresh(revision: u64, key: &'static str) -> Vec<FeedChanges> {
         let kind = ChangeKind::Removed { key: key.into(), expired: false, before: None };
         let set =
-            ChangeSet { clock_ms: 1, entry_end: revision, changes: vec![StoredChange { revision, kind }] };
+            ChangeSet { clock_ms: 1, entry_end: revision, changes: vec![StoredChange::new(revision, kind)] };
         vec![FeedChanges { bucket: Bucket(0), set: Arc::new(set) }]
     }
 

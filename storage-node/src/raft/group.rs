@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use commands::scripts::ScriptEngine;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use parking_lot::Mutex;
@@ -26,7 +25,7 @@ use super::barrier::SharedBarrier;
 use super::bucket_counters::BucketCounters;
 use super::network::endpoint::Endpoint;
 use super::network::peers::Peers;
-use super::proposals::{Proposals, ProposeError};
+use super::proposals::{CommandServices, Proposals, ProposeError};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine, meta_of};
 use super::timers::Timers;
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig};
@@ -196,7 +195,7 @@ impl Group {
         proposal: P,
         reservation: Option<Arc<Reservation>>,
     ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<P> {
-        self.propose_with_scripts(proposal.into(), reservation, None)
+        self.propose_with_services(proposal.into(), reservation, None)
     }
 
     /// Commits the leader's time as the partition's clock, unless the partition is frozen. This is also a read
@@ -209,12 +208,12 @@ impl Group {
         }
     }
 
-    /// As [`Group::propose`], for Redis commands, which may run scripts.
-    pub fn propose_with_scripts(
+    /// As [`Group::propose`], for Redis commands.
+    pub fn propose_with_services(
         &self,
         proposal: Proposal,
         reservation: Option<Arc<Reservation>>,
-        scripts: Option<Arc<dyn ScriptEngine>>,
+        services: Option<CommandServices>,
     ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<> {
         let is_known = match proposal.command() {
             Some(command::Command::Digest(_)) => true,
@@ -223,7 +222,7 @@ impl Group {
         };
         let answer = is_known.then(|| {
             self.timers.record_request();
-            self.proposals.push(proposal, reservation, scripts)
+            self.proposals.push(proposal, reservation, services)
         });
         async move {
             let Some(answer) = answer else {

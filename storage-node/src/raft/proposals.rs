@@ -21,6 +21,7 @@ use prost::Message;
 use proto::OperationKind;
 use proto::v1::{CommandBatch, command};
 use state_machine::partition::CommandResult;
+use state_machine::partition::execution::Subscribers;
 use state_machine::partition::execution::{Proposal, WriteRequest};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -66,6 +67,13 @@ pub enum ProposeError {
 type Reply = oneshot::Sender<Result<CommandResult, ProposeError>>;
 type EntryResult = Result<Vec<CommandResult>, ProposeError>;
 
+/// What Redis commands need from the node.
+pub struct CommandServices {
+    /// None: scripts are disabled.
+    pub scripts: Option<Arc<dyn ScriptEngine>>,
+    pub subscribers: Arc<dyn Subscribers>,
+}
+
 struct QueuedProposal {
     proposal: Proposal,
     /// Its place in the order of all proposals.
@@ -73,8 +81,8 @@ struct QueuedProposal {
     bytes: usize,
     reply: Reply,
     queued_at: Instant,
-    /// Runs the scripts among Redis commands.
-    scripts: Option<Arc<dyn ScriptEngine>>,
+    /// Present for Redis commands.
+    services: Option<CommandServices>,
     /// What was added to the age of a retried write. A write can return to the queue.
     added_age: Duration,
     /// The memory of the write of a client, until it has a result.
@@ -195,7 +203,7 @@ impl Proposals {
         &self,
         proposal: Proposal,
         reservation: Option<Arc<Reservation>>,
-        scripts: Option<Arc<dyn ScriptEngine>>,
+        services: Option<CommandServices>,
     ) -> oneshot::Receiver<Result<CommandResult, ProposeError>> {
         let (reply, answer) = oneshot::channel();
         let bytes = proposal.bytes();
@@ -211,7 +219,7 @@ impl Proposals {
             bytes,
             reply,
             queued_at: clock::now(),
-            scripts,
+            services,
             added_age: Duration::ZERO,
             reservation,
         };

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proto::v1::Failure;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -39,20 +40,42 @@ pub struct Context {
     pub counted_operations: usize,
 }
 
-/// Whether the client of a connection still waits for its request. Clones share the state.
+/// The client of a connection, and whether it still waits for its request. Clones share the state.
 #[derive(Debug, Clone, Default)]
-pub struct ClientPresence {
-    has_left: Arc<AtomicBool>,
+pub struct ClientPresence(Arc<ClientState>);
+
+#[derive(Debug, Default)]
+struct ClientState {
+    has_left: AtomicBool,
+    address: String,
+    /// The name that the client has given to its connection.
+    name: Mutex<String>,
 }
 
 impl ClientPresence {
+    pub fn at(address: String) -> Self {
+        Self(Arc::new(ClientState { address, ..ClientState::default() }))
+    }
+
+    pub fn address(&self) -> &str {
+        &self.0.address
+    }
+
+    pub fn name(&self) -> String {
+        self.0.name.lock().clone()
+    }
+
+    pub fn set_name(&self, name: String) {
+        *self.0.name.lock() = name;
+    }
+
     pub fn set_left(&self, has_left: bool) {
-        self.has_left.store(has_left, Ordering::Relaxed);
+        self.0.has_left.store(has_left, Ordering::Relaxed);
     }
 
     /// Whether no further attempt may begin.
     pub fn has_left(&self) -> bool {
-        self.has_left.load(Ordering::Relaxed) && simulation::is_enabled(Rule::AttemptsNeedTheirClient)
+        self.0.has_left.load(Ordering::Relaxed) && simulation::is_enabled(Rule::AttemptsNeedTheirClient)
     }
 }
 

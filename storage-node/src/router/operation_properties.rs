@@ -47,7 +47,10 @@ pub(super) fn command_label(line: &CommandLine) -> OperationLabel {
 /// Fills in the table's settings and the node's limits, and clears fields that the log does not
 /// need.
 pub(super) fn fill_in(kind: &mut OperationKind, table: &Table, limits: &Limits) {
-    kind.table_mut().clear();
+    // PUBLISH needs the name, to count the subscribers.
+    if !(matches!(kind, OperationKind::Execute(_)) && kind.is_write()) {
+        kind.table_mut().clear();
+    }
     kind.inner_mut().for_each(|inner| fill_in(inner, table, limits));
     match kind {
         OperationKind::Put(put) => {

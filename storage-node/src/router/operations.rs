@@ -68,6 +68,8 @@ pub struct Parts {
     pub traces: Arc<Traces>,
     /// The Lua scripts of this node.
     pub scripts: Arc<Scripts>,
+    /// The subscribers, for PUBLISH in scripts and transactions.
+    pub subscribers: Arc<dyn execution::Subscribers>,
 }
 
 /// Routes operations to the leaders of their partitions.
@@ -234,7 +236,7 @@ impl Router {
         kind: OperationKind,
         after_refresh: AfterRefresh,
     ) -> BoxFuture<'static, OperationResult> {
-        let metrics = RequestMetrics::of(self, &kind, context);
+        let mut metrics = RequestMetrics::of(self, &kind, context);
         let child = metrics.child_context(context);
         let context = &*child;
         let in_flight = self.in_flight.begin();
@@ -246,7 +248,7 @@ impl Router {
             Err(PrepareError::UnknownTable(kind))
         };
         let outcome = match prepared {
-            Ok(prepared) => self.begin_with_touches(context, prepared),
+            Ok(prepared) => self.begin_with_touches(context, prepared, Some(&mut metrics)),
             Err(PrepareError::Rejected(failure)) => {
                 std::future::ready((Err(failure), Attempts::default())).boxed()
             }
@@ -281,6 +283,7 @@ impl Router {
         self: &Arc<Self>,
         context: &Context,
         mut prepared: Prepared,
+        metrics: Option<&mut RequestMetrics>,
     ) -> BoxFuture<'static, RoutedResult> {
         let number = self.number(context, &mut prepared);
         let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
@@ -289,16 +292,11 @@ impl Router {
                 .scatter(context, &permit, &table, batch)
                 .map(|outcome| (Ok(outcome), Attempts::default()))
                 .boxed(),
-            prepared if prepared.scripts().is_some() => {
-                let router = Arc::clone(self);
-                let context = context.clone();
-                async move {
-                    router.cache_scripts(context.caller.user_name(), &prepared).await;
-                    router.begin_routed(&context, Arc::new(prepared)).await
-                }
-                .boxed()
+            prepared => {
+                let prepared = Arc::new(prepared);
+                metrics.into_iter().for_each(|metrics| metrics.keep_commands(&prepared, context));
+                self.begin_with_scripts(context, prepared)
             }
-            prepared => self.begin_routed(context, Arc::new(prepared)),
         };
         if touches.is_none() && number.is_none() {
             return outcome;
@@ -311,6 +309,23 @@ impl Router {
                 touches.apply(&router, &context, outcome).await;
             }
             (outcome, attempts)
+        }
+        .boxed()
+    }
+
+    fn begin_with_scripts(
+        self: &Arc<Self>,
+        context: &Context,
+        prepared: Arc<Prepared>,
+    ) -> BoxFuture<'static, RoutedResult> {
+        if prepared.scripts().is_none() {
+            return self.begin_routed(context, prepared);
+        }
+        let router = Arc::clone(self);
+        let context = context.clone();
+        async move {
+            router.cache_scripts(context.caller.user_name(), &prepared).await;
+            router.begin_routed(&context, prepared).await
         }
         .boxed()
     }
@@ -373,7 +388,7 @@ impl Router {
             AfterRefresh::Run => {}
         }
         match self.prepare(context, kind) {
-            Ok(prepared) => self.begin_with_touches(context, prepared).await,
+            Ok(prepared) => self.begin_with_touches(context, prepared, None).await,
             Err(PrepareError::Rejected(failure)) => rejected(failure),
             // The table was dropped in the meantime.
             Err(PrepareError::UnknownTable(kind)) => rejected(failure::unknown_table(kind.table())),

@@ -6,21 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use commands::scripts;
 use placement::NodeId;
-use proto::v1::{Failure, Reason, TraceContext};
+use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason, TraceContext};
 use proto::{Code, OperationKind, ResultKind};
+use state_machine::partition::execution;
 use tokio::time::Instant;
 
+use super::ClientPresence;
 use super::context::Context;
 use super::local::reads::awaited_key;
 use super::operation_properties::{command_label, operation_label};
+use super::operations::Prepared;
 use super::operations::{Parts, Router};
 use super::pages::PagedRead;
 use crate::observability::Protocol;
 use crate::observability::metrics::{
     InFlight, Operation as OperationLabel, Outcome as OutcomeLabel, TableMetrics,
 };
-use crate::observability::slow::SlowOperation;
+use crate::observability::slow::{RedisCall, SlowOperation};
 use crate::observability::traces::Span;
 use crate::raft::Group;
 use crate::seams::clock;
@@ -40,7 +44,16 @@ pub(super) struct RequestMetrics {
     /// The request waits for a deletion, so its time is no latency.
     waits: bool,
     span: Option<Box<Span>>,
+    commands: Option<RedisCommands>,
     _in_flight: InFlight,
+}
+
+/// A request with Redis commands.
+struct RedisCommands {
+    prepared: Arc<Prepared>,
+    client: Option<ClientPresence>,
+    /// The index of the command that the slow log names.
+    slowest: usize,
 }
 
 /// The attempts at an operation.
@@ -101,6 +114,7 @@ impl RequestMetrics {
             bytes: 0,
             began: clock::now(),
             waits: false,
+            commands: None,
         }
     }
 
@@ -112,8 +126,21 @@ impl RequestMetrics {
         }
     }
 
+    /// Keeps a request until its end, if it has Redis commands.
+    pub fn keep_commands(&mut self, prepared: &Arc<Prepared>, context: &Context) {
+        if matches!(prepared.kind, OperationKind::Execute(_)) {
+            let prepared = Arc::clone(prepared);
+            self.commands = Some(RedisCommands { prepared, client: context.client.clone(), slowest: 0 });
+        }
+    }
+
     /// Records the result.
     pub fn end(mut self, outcome: &ResultKind, attempts: Attempts) {
+        if let ResultKind::Execute(response) = outcome
+            && response.blocked.is_none()
+        {
+            self.record_commands(response);
+        }
         match outcome {
             ResultKind::Batch(batch) if !self.parts.is_empty() => {
                 for (kind, result) in self.parts.iter().zip(&batch.results) {
@@ -143,6 +170,18 @@ impl RequestMetrics {
         self.finish(failure.map_or(OutcomeLabel::Done, failure_label), Attempts::default());
     }
 
+    fn record_commands(&mut self, response: &ExecuteResponse) {
+        self.table.commands.count_lookups(response.hits, response.misses);
+        let Some(commands) = &mut self.commands else { return };
+        commands.slowest = response.slowest_command as usize;
+        let Some(request) = commands.request().filter(|_| commands.prepared.kind.may_grow()) else { return };
+        for (line, reply) in request.commands.iter().zip(&response.replies) {
+            if let Some(digest) = script_digest(&line.words).filter(|_| !reply.starts_with(b"-NOSCRIPT")) {
+                self.router.parts.metrics.operations.scripts.of(&digest).add(1, self.began.elapsed());
+            }
+        }
+    }
+
     fn finish(self, outcome: OutcomeLabel, attempts: Attempts) {
         self.table.count(self.protocol, self.kind, outcome);
         self.record_duration(outcome, attempts);
@@ -158,7 +197,8 @@ impl RequestMetrics {
             protocol: self.protocol,
             operation: self.kind,
             table: self.table.name(),
-            key: &self.key,
+            key: self.commands.as_ref().map_or(&self.key, RedisCommands::slowest_key),
+            redis: self.commands.as_ref().and_then(RedisCommands::slowest_call).unwrap_or_default(),
             bytes: self.bytes,
             outcome,
             took,
@@ -179,6 +219,40 @@ impl RequestMetrics {
     fn name_of(&self, node: NodeId) -> String {
         self.router.map().name_of(node)
     }
+}
+
+impl RedisCommands {
+    fn request(&self) -> Option<&ExecuteRequest> {
+        if let OperationKind::Execute(request) = &self.prepared.kind { Some(request) } else { None }
+    }
+
+    fn slowest_words(&self) -> &[Bytes] {
+        self.request().and_then(|request| request.commands.get(self.slowest)).map_or(&[], |line| &line.words)
+    }
+
+    fn slowest_key(&self) -> &[u8] {
+        execution::keys_of(self.slowest_words()).next().map_or(&[], |key| key)
+    }
+
+    fn slowest_call(&self) -> Option<RedisCall<'_>> {
+        Some(RedisCall {
+            command: execution::find(self.slowest_words())?.name,
+            script: script_digest(self.slowest_words()).unwrap_or_default(),
+            user: &self.request()?.environment.as_ref()?.user,
+            client_address: self.client.as_ref().map_or("", ClientPresence::address),
+            client_name: self.client.as_ref().map(ClientPresence::name).unwrap_or_default(),
+        })
+    }
+}
+
+/// The digest of the script that a command runs.
+fn script_digest(words: &[Bytes]) -> Option<String> {
+    if let Some(source) = scripts::source_of(words) {
+        return Some(lua::digest(source));
+    }
+    let digest = scripts::digest_of(words)?;
+    let is_valid = digest.len() == lua::DIGEST_BYTES && digest.iter().all(u8::is_ascii_hexdigit);
+    is_valid.then(|| String::from_utf8_lossy(digest).to_ascii_lowercase())
 }
 
 /// Begins the span of an operation that another node forwarded, if that node records the trace.

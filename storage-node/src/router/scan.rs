@@ -117,8 +117,9 @@ impl Router {
         permit: &Permit,
         partition: PartitionId,
         buckets: BucketRange,
+        enable_history: bool,
     ) -> Result<Option<u64>, Failure> {
-        let request = ScanPageRequest { enable_history: true, ..request_for(partition, buckets) };
+        let request = ScanPageRequest { enable_history, ..request_for(partition, buckets) };
         match self.fetch_page(context, permit, request).await {
             Ok(page) => Ok(Some(page.revision)),
             Err(PageError::MapChanged | PageError::SnapshotEndsAt(_)) => Ok(None),

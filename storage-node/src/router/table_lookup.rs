@@ -58,9 +58,14 @@ impl Router {
             Err(failure) if failure.reason() == Reason::UnknownTable => {}
             result => return result,
         }
-        let refreshed = tokio::time::timeout_at(context.deadline, self.parts.map_refresh.wait()).await;
-        refreshed.map_err(|_| failure::table_lookup_timed_out(name))?;
+        self.refresh_map(context, name).await?;
         self.find_table(name)
+    }
+
+    /// Waits until the map cache has all tables that exist now. The error names the table that the caller needs.
+    pub async fn refresh_map(&self, context: &Context, table: &str) -> Result<(), Failure> {
+        let refreshed = tokio::time::timeout_at(context.deadline, self.parts.map_refresh.wait()).await;
+        refreshed.map_err(|_| failure::table_lookup_timed_out(table))
     }
 
     /// Requests a refresh: a response has shown that the map is stale.

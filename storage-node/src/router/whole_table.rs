@@ -26,6 +26,36 @@ use crate::security::access::Action;
 const MAX_COUNTED_KEYS: u64 = 100_000;
 const MAX_COUNTED_BYTES: u64 = 256 << 20;
 
+/// The items of a table or partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ItemCount {
+    pub keys: u64,
+    /// Those with a deadline, and the sum of their deadlines in milliseconds since 1970. They are not estimated.
+    pub expiring: u64,
+    pub deadline_sum_ms: f64,
+    is_estimate: bool,
+}
+
+impl ItemCount {
+    fn of(page: &ScanPage) -> Self {
+        Self {
+            keys: page.count,
+            expiring: page.expiring_count,
+            deadline_sum_ms: page.deadline_sum_ms,
+            is_estimate: false,
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            keys: self.keys + other.keys,
+            expiring: self.expiring + other.expiring,
+            deadline_sum_ms: self.deadline_sum_ms + other.deadline_sum_ms,
+            is_estimate: self.is_estimate || other.is_estimate,
+        }
+    }
+}
+
 impl Router {
     /// Counts the items of a table, or only those in partitions that this node leads. Each partition
     /// is counted in one read snapshot.
@@ -34,10 +64,9 @@ impl Router {
         context: &Context,
         table: &str,
         only_led_here: bool,
-    ) -> Result<u64, Failure> {
+    ) -> Result<ItemCount, Failure> {
         let AdmittedRead { permit, .. } = self.admit_read(context, table, &[]).await?;
-        let count = self.count_partitions(context, &permit, table, only_led_here, KeyCounting::Exact).await?;
-        Ok(count.keys)
+        self.count_partitions(context, &permit, table, only_led_here, KeyCounting::Exact).await
     }
 
     /// Counts the items of a table, and estimates those of large partitions. All users may read this
@@ -48,7 +77,8 @@ impl Router {
         table: &str,
     ) -> Result<KeyCount, Failure> {
         let permit = self.admit_without_quota(context, Action::Inspect)?;
-        self.count_partitions(context, &permit, table, false, KeyCounting::Quick).await
+        let count = self.count_partitions(context, &permit, table, false, KeyCounting::Quick).await?;
+        Ok(KeyCount { keys: count.keys, is_estimate: count.is_estimate })
     }
 
     async fn count_partitions(
@@ -58,7 +88,7 @@ impl Router {
         table: &str,
         only_led_here: bool,
         counting: KeyCounting,
-    ) -> Result<KeyCount, Failure> {
+    ) -> Result<ItemCount, Failure> {
         loop {
             let id = self.find_table_or_refresh(context, table).await?.id;
             let map = self.map();
@@ -82,15 +112,10 @@ impl Router {
                     }
                 }
             }));
-            let all: Result<Vec<KeyCount>, PageError> =
+            let all: Result<Vec<ItemCount>, PageError> =
                 pending.buffer_unordered(MAX_CONCURRENT_PARTITIONS).try_collect().await;
             match all {
-                Ok(counts) => {
-                    return Ok(KeyCount {
-                        keys: counts.iter().map(|count| count.keys).sum(),
-                        is_estimate: counts.iter().any(|count| count.is_estimate),
-                    });
-                }
+                Ok(counts) => return Ok(counts.into_iter().fold(ItemCount::default(), ItemCount::plus)),
                 Err(PageError::Failed(failure)) if read_snapshots::is_lost(&failure) => {
                     pause(context).await?;
                 }
@@ -108,7 +133,7 @@ impl Router {
         permit: &Permit,
         partition: PartitionId,
         buckets: BucketRange,
-    ) -> Result<KeyCount, PageError> {
+    ) -> Result<ItemCount, PageError> {
         let request = ScanPageRequest {
             count_only: true,
             stale: true,
@@ -117,7 +142,7 @@ impl Router {
             ..scan::request_for(partition, buckets)
         };
         let page = self.fetch_page(context, permit, request).await?;
-        Ok(KeyCount { keys: page.count, is_estimate: page.more })
+        Ok(ItemCount { is_estimate: page.more, ..ItemCount::of(&page) })
     }
 
     /// Counts a partition in steps, so that counting stops soon after the caller has given up.
@@ -128,8 +153,8 @@ impl Router {
         partition: PartitionId,
         buckets: BucketRange,
         snapshot: &SnapshotHandle,
-    ) -> Result<KeyCount, PageError> {
-        let mut count = 0;
+    ) -> Result<ItemCount, PageError> {
+        let mut count = ItemCount::default();
         let mut start = Bytes::new();
         loop {
             if context.remaining().is_zero() {
@@ -144,9 +169,9 @@ impl Router {
                 ..scan::request_for(partition, buckets)
             };
             let page = self.fetch_page(context, permit, request).await?;
-            count += page.count;
+            count = count.plus(ItemCount::of(&page));
             if !page.more {
-                return Ok(KeyCount { keys: count, is_estimate: false });
+                return Ok(count);
             }
             start = page.last_examined_key;
         }

@@ -22,6 +22,7 @@ use state_machine::watch::interest::Interest;
 use state_machine::watch::reader::{self, HistoryError, Page};
 use state_machine::watch::resume_token::RangePosition;
 
+use super::Subject;
 use super::remote::decode_position;
 use crate::memory::{Holder, Purpose, UserId};
 use crate::raft::Group;
@@ -78,9 +79,15 @@ pub struct WatchedPartition {
     /// The number of buckets of the table.
     pub bucket_count: BucketCount,
     pub buckets: BucketRange,
+    pub subject: Subject,
 }
 
 impl WatchedPartition {
+    /// Whether a replica records what the watch needs.
+    pub fn is_recorded_by(&self, group: &Group) -> bool {
+        self.subject == Subject::Messages || group.applied().is_watchable()
+    }
+
     /// The watches of all users share their queues, so their memory counts for the table.
     pub fn holder(&self) -> Holder {
         UserId::WATCHES.holder(Purpose::Waits(self.table))
@@ -172,16 +179,19 @@ impl PartitionWatch {
         signal: &Arc<Signal>,
         positions: Vec<RangePosition>,
     ) -> Self {
-        let (interests, subscriptions) = (BTreeMap::new(), BTreeMap::new());
-        Self {
+        let mut watch = Self {
             partition,
             group,
             signal: Arc::clone(signal),
             positions,
-            interests,
-            subscriptions,
+            interests: BTreeMap::new(),
+            subscriptions: BTreeMap::new(),
             initial_items: InitialItems::None,
+        };
+        if partition.subject == Subject::Messages {
+            watch.add(0, WatchedInterest { interest: Interest::Messages, values: false, before: false });
         }
+        watch
     }
 
     /// Creates a partition watch for a watch on another node.
@@ -194,9 +204,6 @@ impl PartitionWatch {
         let not_here = || failure::not_leader(partition, router.leader_of(partition), String::new());
         let group = router.groups().get(partition).ok_or_else(not_here)?;
         let applied = Arc::clone(group.applied());
-        if applied.feed().is_closed() || !applied.is_watchable() {
-            return Err(not_here());
-        }
         let owned = applied.descriptor().ok_or_else(not_here)?;
         let Descriptor { table, bucket_count, .. } = owned;
         let positions: Option<Vec<RangePosition>> = request.positions.iter().map(decode_position).collect();
@@ -204,7 +211,11 @@ impl PartitionWatch {
         // The buckets that the partition has according to the watch. A replica that is behind may
         // own more.
         let buckets = span_of(&positions).filter(|buckets| owned.covers(*buckets)).ok_or_else(not_here)?;
-        let watched = WatchedPartition { id: partition, table, bucket_count, buckets };
+        let subject = if request.messages { Subject::Messages } else { Subject::Changes };
+        let watched = WatchedPartition { id: partition, table, bucket_count, buckets, subject };
+        if applied.feed().is_closed() || !watched.is_recorded_by(&group) {
+            return Err(not_here());
+        }
         let mut watch = Self::new(watched, group, signal, positions);
         if request.with_items {
             watch = watch.with_items(request.items_from);
@@ -300,7 +311,9 @@ impl PartitionWatch {
         // feed.
         let applied = self.group.applied();
         let owned = applied.descriptor();
-        if !owned.is_some_and(|owned| owned.covers(self.partition.buckets)) || !applied.is_watchable() {
+        if !owned.is_some_and(|owned| owned.covers(self.partition.buckets))
+            || !self.partition.is_recorded_by(&self.group)
+        {
             return Err(WatchEnd::ReplicaLost);
         }
         let from_queues = at_one_revision.then(|| self.read_queues(first, up_to)).flatten();
@@ -487,6 +500,9 @@ impl PartitionWatch {
         let clock_ms = seen.clock_ms();
         let event =
             Event { revision: change.revision, partition: self.partition.id.0, clock_ms, ..Event::default() };
+        if let ChangeKind::Message(message) = &change.kind {
+            return Some(Event { message: Some(Box::new(message.clone())), ..event });
+        }
         let Some(key) = change.key().cloned() else {
             let slots = self.partition.bucket_count.slots_of(seen.bucket);
             return Some(Event {
@@ -512,9 +528,10 @@ impl PartitionWatch {
             ChangeKind::Put { item, before, .. } => (Kind::Put, Some(show(item)), before),
             ChangeKind::Removed { expired: true, before, .. } => (Kind::Expire, None, before),
             ChangeKind::Removed { expired: false, before, .. } => (Kind::Delete, None, before),
-            ChangeKind::Cleared => return None,
+            ChangeKind::Cleared | ChangeKind::Message(_) => return None,
         };
         let before = before.as_ref().filter(|_| wants_before).map(show);
-        Some(Event { kind: kind.into(), key, item, before, interests, ..event })
+        let redis_events = change.redis_events.clone();
+        Some(Event { kind: kind.into(), key, item, before, interests, redis_events, ..event })
     }
 }

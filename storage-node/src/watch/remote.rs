@@ -13,7 +13,9 @@ use proto::v1::{Interest as Wire, WatchPartitionRequest, WatchPartitionResponse,
 use state_machine::watch::resume_token::RangePosition;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
+use super::Subject;
 use super::partition_watch::{EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedPartition};
 use crate::memory::PartialResults;
 use crate::raft::network::rpc::MAX_MESSAGE_BYTES;
@@ -26,7 +28,7 @@ const MEMORY_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A busy stream with large buffers ends after this time.
 const LARGE_STREAM_LIFETIME: Duration = Duration::from_secs(10);
 /// How often a node reports its position while it has no events.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The poll interval for a replica that is behind.
 const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -34,6 +36,8 @@ const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct RemoteWatch {
     responses: mpsc::Receiver<WatchPartitionResponse>,
     task: AbortHandle,
+    /// When the last response was taken.
+    responded_at: Option<Instant>,
     positions: Vec<RangePosition>,
 }
 
@@ -59,6 +63,7 @@ impl RemoteWatch {
             positions: positions.iter().map(encode_position).collect(),
             with_items: items_from.is_some(),
             items_from: items_from.unwrap_or(0),
+            messages: watched.subject == Subject::Messages,
         };
         let (peers, partition, signal) = (Arc::clone(router.peers()), watched.id, Arc::clone(signal));
         let mut memory = PartialResults::new(&router.admission().pools.requests, watched.holder());
@@ -92,11 +97,16 @@ impl RemoteWatch {
             drop(memory);
             tokio::time::sleep(delay).await;
         };
-        Self { responses, task: tokio::spawn(receive).abort_handle(), positions }
+        Self { responses, task: tokio::spawn(receive).abort_handle(), responded_at: None, positions }
     }
 
     pub fn positions(&self) -> &[RangePosition] {
         &self.positions
+    }
+
+    /// Whether the other node has recently reported events or its position.
+    pub fn is_connected(&self) -> bool {
+        self.responded_at.is_some_and(|at| at.elapsed() < 2 * PROGRESS_INTERVAL)
     }
 
     /// Takes the next events. If there are none, the signal will be raised later.
@@ -104,6 +114,7 @@ impl RemoteWatch {
         match self.responses.try_recv() {
             Ok(WatchPartitionResponse { failure: Some(failure), .. }) => Err(WatchEnd::Failed(failure)),
             Ok(response) => {
+                self.responded_at = Some(clock::now());
                 let positions: Option<Vec<RangePosition>> =
                     response.positions.iter().map(decode_position).collect();
                 self.positions = positions.ok_or(WatchEnd::ReplicaLost)?;
@@ -147,20 +158,26 @@ pub fn serve(
         items_sent: batch.items_given,
         failure: None,
     };
-    stream::unfold(Some((watch, signal)), move |state| async move {
-        let (mut watch, signal) = state?;
+    // The first response tells the other node that it has contact.
+    let first_wait = if watch.group().is_connected() { Duration::ZERO } else { PROGRESS_INTERVAL };
+    stream::unfold(Some((watch, signal, first_wait)), move |state| async move {
+        let (mut watch, signal, wait) = state?;
         loop {
             match watch.read_batch() {
                 Ok(batch) if !batch.events.is_empty() || batch.items_given => {
-                    return Some((response(&watch, batch), Some((watch, signal))));
+                    return Some((response(&watch, batch), Some((watch, signal, PROGRESS_INTERVAL))));
                 }
                 Ok(batch) if batch.next == NextRead::Immediately => tokio::task::yield_now().await,
                 Ok(batch) if batch.next == NextRead::AfterDelay => {
                     tokio::time::sleep(REPLICA_POLL_INTERVAL).await;
                 }
                 Ok(batch) => {
-                    if tokio::time::timeout(PROGRESS_INTERVAL, signal.take()).await.is_err() {
-                        return Some((response(&watch, batch), Some((watch, signal))));
+                    if tokio::time::timeout(wait, signal.take()).await.is_err() {
+                        // A replica without contact to its leader does not know that it misses events.
+                        if !watch.group().is_connected() {
+                            return None;
+                        }
+                        return Some((response(&watch, batch), Some((watch, signal, PROGRESS_INTERVAL))));
                     }
                 }
                 Err(WatchEnd::ReplicaLost) => return None,

@@ -19,6 +19,7 @@ use state_machine::watch::resume_token::{self, RangePosition};
 use tokio::time::Instant;
 
 use self::partitions::watched_partition;
+use super::Subject;
 use super::partition_watch::{
     EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedInterest, WatchedPartition,
 };
@@ -54,6 +55,7 @@ pub struct Watch {
     protocol: Protocol,
     policy: tokio::sync::watch::Receiver<Arc<AccessPolicy>>,
     table: Table,
+    subject: Subject,
     map: tokio::sync::watch::Receiver<Arc<MapCache>>,
     interests: BTreeMap<u64, (Wire, WatchedInterest)>,
     /// The size of the keys in the interests.
@@ -83,7 +85,8 @@ pub struct Watch {
     progress_due: bool,
     /// Partitions that had no contact with their leader at the last progress message.
     without_contact: BTreeSet<PartitionId>,
-    gauge: OpenWatch,
+    /// Watches of messages are not counted.
+    gauge: Option<OpenWatch>,
 }
 
 /// Events of one partition that were read but not sent yet.
@@ -124,8 +127,17 @@ struct PendingItems {
 }
 
 impl Watch {
-    /// Starts a watch.
+    /// Starts a watch of changes.
     pub async fn begin(router: &Arc<Router>, context: &Context, begin: BeginWatch) -> Result<Self, Failure> {
+        Self::of(Subject::Changes, router, context, begin).await
+    }
+
+    pub(super) async fn of(
+        subject: Subject,
+        router: &Arc<Router>,
+        context: &Context,
+        begin: BeginWatch,
+    ) -> Result<Self, Failure> {
         router.access().wait_for_rights_of(&context.caller, context.deadline).await?;
         let policy = router.access().changes();
         // Each interest needs its own right.
@@ -133,8 +145,10 @@ impl Watch {
         let table = router.find_table_or_refresh(context, &begin.table).await?;
         let map = router.watch_map();
         let settings = map.borrow().settings(table.id);
-        let retention = configured_retention(settings.history.as_ref())
-            .ok_or_else(|| failure::no_history(table.name.as_str()))?;
+        let retention = configured_retention(settings.history.as_ref());
+        if retention.is_none() && subject == Subject::Changes {
+            return Err(failure::no_history(table.name.as_str()));
+        }
         if begin.with_items && !begin.token.is_empty() {
             return Err(failure::invalid(
                 "a watch can start with all items or resume from a token, but not both",
@@ -153,7 +167,8 @@ impl Watch {
             interests: BTreeMap::new(),
             interest_bytes: 0,
             batch_bytes: 0,
-            keeps_before: retention.before,
+            keeps_before: retention.is_some_and(|retention| retention.before),
+            subject,
             partitions: BTreeMap::new(),
             signal: Arc::default(),
             ready: VecDeque::new(),
@@ -170,7 +185,7 @@ impl Watch {
             next_progress: clock::now() + progress,
             progress_due: false,
             without_contact: BTreeSet::new(),
-            gauge: OpenWatch::begin(router.metrics()),
+            gauge: (subject == Subject::Changes).then(|| OpenWatch::begin(router.metrics())),
             table,
         };
         for interest in begin.interests {
@@ -196,7 +211,8 @@ impl Watch {
                 partitions.iter().map(|partition| (partition.id, partition.buckets)).collect();
             let pending = stream::iter(buckets.into_iter().map(|(id, buckets)| {
                 let (router, context) = (Arc::clone(&self.router), context.clone());
-                async move { router.revision_of(&context, permit, id, buckets).await }
+                let enables_history = self.subject == Subject::Changes;
+                async move { router.revision_of(&context, permit, id, buckets, enables_history).await }
             }));
             let revisions: Vec<Option<u64>> =
                 pending.buffered(MAX_CONCURRENT_PARTITIONS).try_collect().await?;
@@ -227,7 +243,7 @@ impl Watch {
                     self.pending_items
                         .insert(partition.id, PendingItems { min_revision: revision, started: false });
                 }
-                let watched = watched_partition(&self.table, partition);
+                let watched = watched_partition(&self.table, partition, self.subject);
                 self.partitions.insert(
                     partition.id,
                     PartitionState { partition: watched, source: Source::Detached(positions), attempts: 0 },
@@ -329,13 +345,16 @@ impl Watch {
         Ok(())
     }
 
-    /// The resume token for the current position. Events that were read but not sent do not count.
-    fn token(&self) -> Bytes {
-        let positions = self.partitions.iter().flat_map(|(id, state)| match &self.buffered {
+    /// The current position. Events that were read but not sent do not count.
+    pub(super) fn positions(&self) -> impl Iterator<Item = RangePosition> {
+        self.partitions.iter().flat_map(|(id, state)| match &self.buffered {
             Some(buffered) if buffered.partition == *id => buffered.positions(),
             _ => state.source.positions().to_vec(),
-        });
-        resume_token::encode(self.router.cluster(), self.table.id, positions)
+        })
+    }
+
+    fn token(&self) -> Bytes {
+        resume_token::encode(self.router.cluster(), self.table.id, self.positions())
     }
 
     /// Waits for the next response. If the future is dropped early, no events are lost.
@@ -351,6 +370,9 @@ impl Watch {
             }
             if let Some(response) = self.next_buffered() {
                 return Ok(response);
+            }
+            if !self.ready.is_empty() && self.pending_items.is_empty() {
+                self.poll_other_partitions()?;
             }
             while let Some(partition) = self.ready.pop_front() {
                 let has_read_disk = self.read_partition(partition)?;
@@ -431,9 +453,10 @@ impl Watch {
         if !batch.events.is_empty() {
             state.attempts = 0;
         }
-        let metrics = &self.gauge.0;
-        metrics.watch_events.inc_by(batch.events.len() as u64);
-        metrics.watch_history_reads.inc_by(u64::from(batch.from_history));
+        if let Some(OpenWatch(metrics)) = &self.gauge {
+            metrics.watch_events.inc_by(batch.events.len() as u64);
+            metrics.watch_history_reads.inc_by(u64::from(batch.from_history));
+        }
         match batch.next {
             NextRead::Signalled => {}
             NextRead::Immediately => self.ready.push_back(partition),

@@ -3,21 +3,24 @@
 //! ```text
 //! format u8 (1) │ clock u64 │ last revision of the entry u64 │ change, change, …
 //!
-//! change   kind u8 │ revision u64 │ key length u32 │ key │ after │ before │ pages
+//! change   kind u8 │ revision u64 │ events │ key length u32 │ key │ after │ before │ pages
+//! events   length u32 │ the keyspace events of Redis    only if they do not follow from the kind
 //! after    length u32 │ the new item                    only if the key was written
 //! before   length u32 │ the previous item               only if the table keeps it
 //! pages    count u32 │ page, page, …                    only if pages of a collection changed
 //! page     number u64 │ written? u8 │ length u32 │ content        the last two only if it was written
 //! cleared  kind u8 │ revision u64                         the whole bucket, nothing else
+//! message  kind u8 │ revision u64 │ length u32 │ channel │ length u32 │ payload
 //! ```
 //!
-//! The low four bits of the kind say what happened. The highest bit says that `before` follows, and
-//! the next one that `pages` follow. All integers are big-endian.
+//! The low four bits of the kind say what happened. The highest three say whether `before`, `pages`
+//! and `events` follow. All integers are big-endian.
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use placement::Bucket;
+use proto::v1::ChannelMessage;
 
 use crate::item::StoredItem;
 use crate::pages::PageChange;
@@ -25,10 +28,13 @@ use crate::pages::PageChange;
 const FORMAT: u8 = 1;
 const HAS_BEFORE: u8 = 0x80;
 const HAS_PAGES: u8 = 0x40;
+const HAS_EVENTS: u8 = 0x20;
 const PUT: u8 = 1;
 const DELETED: u8 = 2;
 const EXPIRED: u8 = 3;
 const CLEARED: u8 = 4;
+const MESSAGE: u8 = 5;
+const SHARD_MESSAGE: u8 = 6;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +43,8 @@ pub struct StoredChange {
     pub revision: u64,
     /// What happened.
     pub kind: ChangeKind,
+    /// As in [`proto::v1::Event`].
+    pub redis_events: Option<String>,
 }
 
 /// What happened.
@@ -62,6 +70,8 @@ pub enum ChangeKind {
     },
     /// Everything in the bucket was removed.
     Cleared,
+    /// A script or transaction has published a message.
+    Message(ChannelMessage),
 }
 
 /// The changes of one entry to one bucket.
@@ -87,11 +97,16 @@ pub enum BadChanges {
 }
 
 impl StoredChange {
-    /// The changed key; `None` for a whole bucket.
+    /// A change whose keyspace event follows from its kind.
+    pub fn new(revision: u64, kind: ChangeKind) -> Self {
+        Self { revision, kind, redis_events: None }
+    }
+
+    /// The changed key; `None` for a whole bucket or a message.
     pub fn key(&self) -> Option<&Bytes> {
         match &self.kind {
             ChangeKind::Put { key, .. } | ChangeKind::Removed { key, .. } => Some(key),
-            ChangeKind::Cleared => None,
+            ChangeKind::Cleared | ChangeKind::Message(_) => None,
         }
     }
 
@@ -107,12 +122,14 @@ impl StoredChange {
             |(_, content): &PageChange| size_of::<PageChange>() + content.as_ref().map_or(0, Bytes::len);
         let of = |item: &Option<StoredItem>| item.as_ref().map_or(0, |item| item.value.len());
         OVERHEAD_BYTES
+            + self.redis_events.as_ref().map_or(0, String::len)
             + match &self.kind {
                 ChangeKind::Put { key, item, before, pages } => {
                     key.len() + item.value.len() + of(before) + pages.iter().map(of_page).sum::<usize>()
                 }
                 ChangeKind::Removed { key, before, .. } => key.len() + of(before),
                 ChangeKind::Cleared => 0,
+                ChangeKind::Message(message) => message.channel.len() + message.payload.len(),
             }
     }
 
@@ -135,9 +152,19 @@ impl StoredChange {
             ChangeKind::Removed { expired: false, before, .. } => (DELETED, before.as_ref()),
             ChangeKind::Removed { expired: true, before, .. } => (EXPIRED, before.as_ref()),
             ChangeKind::Cleared => (CLEARED, None),
+            ChangeKind::Message(message) => (if message.is_shard { SHARD_MESSAGE } else { MESSAGE }, None),
         };
-        out.put_u8(kind | if before.is_some() { HAS_BEFORE } else { 0 });
+        out.put_u8(
+            kind | before.map_or(0, |_| HAS_BEFORE) | self.redis_events.as_ref().map_or(0, |_| HAS_EVENTS),
+        );
         out.put_u64(self.revision);
+        if let Some(events) = &self.redis_events {
+            put_block(out, events.as_bytes());
+        }
+        if let ChangeKind::Message(message) = &self.kind {
+            put_block(out, &message.channel);
+            put_block(out, &message.payload);
+        }
         if let Some(key) = self.key() {
             put_block(out, key);
         }
@@ -160,7 +187,11 @@ impl StoredChange {
         let item =
             |bytes: &mut Bytes| StoredItem::decode(take_block(bytes)?).map_err(|_| BadChanges::Damaged);
         let before = |bytes: &mut Bytes| (kind & HAS_BEFORE != 0).then(|| item(bytes)).transpose();
-        let what = match kind & !HAS_BEFORE {
+        let redis_events = match kind & HAS_EVENTS {
+            0 => None,
+            _ => Some(String::from_utf8(take_block(bytes)?.to_vec()).map_err(|_| BadChanges::Damaged)?),
+        };
+        let what = match kind & !(HAS_BEFORE | HAS_EVENTS) {
             put if put & !HAS_PAGES == PUT => {
                 let (key, item, before) = (take_block(bytes)?, item(bytes)?, before(bytes)?);
                 let pages = if put == PUT { Vec::new() } else { take_pages(bytes)? };
@@ -171,9 +202,14 @@ impl StoredChange {
                 ChangeKind::Removed { key, expired: gone == EXPIRED, before: before(bytes)? }
             }
             CLEARED if kind == CLEARED => ChangeKind::Cleared,
+            _ if matches!(kind, MESSAGE | SHARD_MESSAGE) => ChangeKind::Message(ChannelMessage {
+                channel: take_block(bytes)?,
+                payload: take_block(bytes)?,
+                is_shard: kind == SHARD_MESSAGE,
+            }),
             _ => return Err(BadChanges::Damaged),
         };
-        Ok(Self { revision, kind: what })
+        Ok(Self { revision, kind: what, redis_events })
     }
 }
 
@@ -300,7 +336,7 @@ mod tests {
 
     fn every_kind() -> ChangeSet {
         let key = Bytes::from_static(b"k");
-        let change = |revision, what| StoredChange { revision, kind: what };
+        let change = StoredChange::new;
         let put = |item, before, pages| ChangeKind::Put { key: key.clone(), item, before, pages };
         let pages = vec![(1, Some(Bytes::from_static(b"page"))), (2, None), (7, Some(Bytes::new()))];
         ChangeSet {

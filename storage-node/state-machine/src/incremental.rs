@@ -342,6 +342,7 @@ fn saved_change(seen: &ChangeRef) -> Option<BackupChange> {
         }
         ChangeKind::Removed { key, .. } => (Change::Removed(key.clone()), Vec::new()),
         ChangeKind::Cleared => (Change::Cleared(true), Vec::new()),
+        ChangeKind::Message(_) => return None,
     };
     Some(BackupChange {
         bucket: seen.bucket.0.into(),

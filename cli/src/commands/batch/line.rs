@@ -75,7 +75,7 @@ pub fn parse_line(line: &[u8]) -> Result<Option<Operation>, String> {
                 Some(0) => return Err("the ttl is 0: omit it if the item should not expire".to_owned()),
                 ttl => ttl.map(Duration::from_millis),
             };
-            Operation::put(key, value, PutOptions { ttl, condition, content })
+            Operation::put(key, value, PutOptions { ttl, condition, content, ..PutOptions::default() })
         }
     };
     Ok(Some(operation))

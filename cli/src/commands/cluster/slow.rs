@@ -23,7 +23,8 @@ Examples:
 
 An operation is slow if it takes at least as long as the setting slow_operation. WAITED is the time
 before its last attempt, such as an election. Each node keeps the last 200 slow operations in memory.
-Keys are shown to users who may read them. Times are in UTC.")]
+Keys are shown to users who may read them. Times are in UTC. A Redis command has its name in
+capitals, the digest of its script, and its client: the user, the name and the address.")]
 pub struct Slow {
     /// Show only operations that this node received
     #[arg(long, value_name = "NODE", default_value = "", hide_default_value = true)]
@@ -50,8 +51,18 @@ fn text(operations: &[SlowOperation]) -> String {
     if operations.is_empty() {
         return "no slow operations".to_owned();
     }
-    let mut columns =
-        Columns::new(["TIME", "TOOK", "WAITED", "OPERATION", "TABLE", "KEY", "OUTCOME", "NODE", "LEADER"]);
+    let mut columns = Columns::new([
+        "TIME",
+        "TOOK",
+        "WAITED",
+        "OPERATION",
+        "TABLE",
+        "KEY",
+        "OUTCOME",
+        "NODE",
+        "LEADER",
+        "CLIENT",
+    ]);
     for operation in operations {
         let SlowOperation { operation: kind, outcome, table, node, forwarded_to, .. } = operation.clone();
         let key = operation.key.as_deref().unwrap_or_default();
@@ -59,16 +70,25 @@ fn text(operations: &[SlowOperation]) -> String {
             show_time(operation.ended_ms),
             show_ms(operation.took_us / 1_000),
             if operation.attempts > 0 { show_ms(operation.waited_us / 1_000) } else { String::new() },
-            kind,
+            if operation.command.is_empty() {
+                kind
+            } else {
+                joined(&[&operation.command.to_uppercase(), &operation.script])
+            },
             table,
             escape_field(key, MAX_KEY_BYTES),
             outcome,
             node.clone(),
             // Operations on several partitions have no single leader.
             if operation.attempts > 0 && forwarded_to.is_empty() { node } else { forwarded_to },
+            joined(&[&operation.user, &operation.client_name, &operation.client_address]),
         ]);
     }
     columns.to_string()
+}
+
+fn joined(parts: &[&str]) -> String {
+    parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -90,6 +110,7 @@ mod tests {
             waited_us: 640_000,
             attempts: 3,
             forwarded_to: "node-2".to_owned(),
+            ..SlowOperation::default()
         };
         let scan = SlowOperation {
             operation: "scan".to_owned(),

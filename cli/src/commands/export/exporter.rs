@@ -5,17 +5,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
+use commands::rdb::AMBIGUOUS_WORD_BYTES;
 use futures::future::try_join_all;
 use tokio::sync::mpsc;
-use trilith_client::{ContentKind, Error, Page, Table};
+use trilith_client::{ContentKind, Error, Page, Scan, ScanOptions, Table};
 
 use super::collection::{ElementPage, read_elements, version_of};
 use super::target::{ExportPosition, Target};
 use crate::interrupt::Interrupt;
-use crate::item_file::{FileItem, ItemWriter, PartBuilder, show_key};
+use crate::item_file::{FileFormat, FileItem, ItemWriter, PartBuilder, show_key};
 use crate::output::note;
 use crate::progress::{Progress, WorkDone};
 
+/// The number of prefetched pages. By default, a page has at most 4 MiB.
+const PREFETCHED_PAGES: usize = 4;
 /// How often a checkpoint is saved.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 /// This many collections are read at once, with up to 4 MiB each.
@@ -25,7 +28,6 @@ const MAX_BUFFER_BYTES: usize = 1 << 20;
 
 /// A running export.
 pub struct Exporter {
-    table: Table,
     target: Target,
     writer: Box<dyn ItemWriter>,
     /// Encoded items that are not written yet.
@@ -38,21 +40,32 @@ pub struct Exporter {
 
 impl Exporter {
     /// Starts at the beginning of the table, or where an earlier export stopped.
-    pub fn begin(table: Table, target: Target, position: ExportPosition, progress: Progress) -> Self {
+    pub fn begin(target: Target, position: ExportPosition, progress: Progress) -> Self {
         let mut writer = position.format.writer(position.items);
         let mut buffer = Vec::new();
         if position.cursor.is_empty() {
             writer.begin(&mut buffer);
         }
-        Self { table, target, writer, buffer, position, bytes: 0, progress }
+        Self { target, writer, buffer, position, bytes: 0, progress }
     }
 
-    /// Writes all pages. Returns false if the export was interrupted.
-    pub async fn run(
-        &mut self,
-        mut pages: mpsc::Receiver<Result<Page, Error>>,
-        mut interrupt: Interrupt,
-    ) -> anyhow::Result<bool> {
+    /// Writes the tables, each with the number of its Redis database. Returns false if the export was interrupted.
+    pub async fn run(&mut self, tables: Vec<(u64, Table)>, mut interrupt: Interrupt) -> anyhow::Result<bool> {
+        for (database, table) in tables {
+            self.writer.select(database, &mut self.buffer);
+            if !self.add_table(&table, &mut interrupt).await? {
+                return Ok(false);
+            }
+        }
+        self.writer.finish(&mut self.buffer);
+        self.write_buffer()?;
+        self.target.finish()?;
+        Ok(true)
+    }
+
+    async fn add_table(&mut self, table: &Table, interrupt: &mut Interrupt) -> anyhow::Result<bool> {
+        let ExportPosition { prefix, cursor, .. } = self.position.clone();
+        let mut pages = prefetch(table.scan(ScanOptions { prefix, cursor, ..ScanOptions::default() }));
         let mut saved = Instant::now();
         loop {
             let page = tokio::select! {
@@ -70,7 +83,7 @@ impl Exporter {
                     // The middle of a page is no checkpoint, so the last one stays.
                     let added = tokio::select! {
                         biased;
-                        added = self.add_page(page) => added.map(|()| true),
+                        added = self.add_page(table, page) => added.map(|()| true),
                         () = interrupt.received() => Ok(false),
                     };
                     if !matches!(added, Ok(true)) {
@@ -91,9 +104,7 @@ impl Exporter {
             self.progress.show(now, self.done());
         }
         self.progress.clear();
-        self.writer.finish(&mut self.buffer);
-        self.write_buffer()?;
-        self.target.finish()?;
+        self.position.cursor.clear();
         Ok(true)
     }
 
@@ -107,7 +118,7 @@ impl Exporter {
         self.target.print_resume_hint();
     }
 
-    async fn add_page(&mut self, page: Page) -> anyhow::Result<()> {
+    async fn add_page(&mut self, table: &Table, page: Page) -> anyhow::Result<()> {
         let (mut items, mut prefetched) = (page.items.into_iter(), VecDeque::new());
         while let Some(item) = items.next() {
             if !item.content().is_collection() {
@@ -125,7 +136,7 @@ impl Exporter {
                 let reads: Vec<_> = std::iter::once(&item)
                     .chain(others)
                     .take(CONCURRENT_COLLECTIONS)
-                    .map(|item| read_elements(&self.table, item.key.clone(), Bytes::new()))
+                    .map(|item| read_elements(table, item.key.clone(), Bytes::new()))
                     .collect();
                 prefetched = VecDeque::from(try_join_all(reads).await?);
             }
@@ -133,11 +144,11 @@ impl Exporter {
                 // The key was removed after the scan.
                 None => {}
                 Some(whole) if whole.cursor.is_empty() => {
-                    let mut parts = PartBuilder::new(item.key, whole.content, whole.ttl_ms);
+                    let mut parts = whole.builder(item.key);
                     self.add_elements(&mut parts, whole)?;
                     self.add_item(&parts.finish());
                 }
-                Some(first) => self.add_large_collection(item.key, first.content).await?,
+                Some(first) => self.add_large_collection(table, item.key, first.content).await?,
             }
         }
         self.position.cursor = page.cursor;
@@ -146,16 +157,20 @@ impl Exporter {
 
     /// Adds a collection that needs several replies. It gets its last part only if it is usable, so that an import
     /// rejects it otherwise.
-    async fn add_large_collection(&mut self, key: Bytes, content: ContentKind) -> anyhow::Result<()> {
-        let (name, version) = (show_key(&key), version_of(&self.table, &key).await?);
+    async fn add_large_collection(
+        &mut self,
+        table: &Table,
+        key: Bytes,
+        content: ContentKind,
+    ) -> anyhow::Result<()> {
+        let (name, version) = (show_key(&key), version_of(table, &key).await?);
         let (mut builder, mut cursor) = (None, Bytes::new());
         let mut parts = loop {
-            let page = read_elements(&self.table, key.clone(), cursor).await?;
+            let page = read_elements(table, key.clone(), cursor).await?;
             let Some(page) = page.filter(|page| page.content == content) else {
                 bail!("the key {name} was removed or replaced while it was exported: try again");
             };
-            let mut parts =
-                builder.take().unwrap_or_else(|| PartBuilder::new(key.clone(), content, page.ttl_ms));
+            let mut parts = builder.take().unwrap_or_else(|| page.builder(key.clone()));
             cursor = page.cursor.clone();
             self.add_elements(&mut parts, page)?;
             if cursor.is_empty() {
@@ -163,7 +178,7 @@ impl Exporter {
             }
             builder = Some(parts);
         };
-        if version_of(&self.table, &key).await? != version {
+        if version_of(table, &key).await? != version {
             // The cursor of a list is a rank, so a change can repeat or omit other elements.
             ensure!(
                 content != ContentKind::List,
@@ -196,13 +211,24 @@ impl Exporter {
             self.position.items += 1;
             self.bytes += (item.key.len() + item.value.len()) as u64;
         }
+        let mut words = item.part.iter().flat_map(|part| &part.elements).flatten();
+        if self.position.format == FileFormat::Rdb
+            && item.content == ContentKind::Stream
+            && let Some(word) = words.find(|word| AMBIGUOUS_WORD_BYTES.contains(&word.len()))
+        {
+            note(format_args!(
+                "the stream {} has a value of {} bytes, which Redis 7.0 cannot read: use Redis 8.8 or Valkey 9.1",
+                show_key(&item.key),
+                word.len()
+            ));
+        }
         self.writer.write(item, &mut self.buffer);
     }
 
     fn save(&mut self) -> anyhow::Result<()> {
         // The cursor is empty before the first page and after the last one. Neither is a
-        // checkpoint.
-        if self.position.cursor.is_empty() {
+        // checkpoint. The checksum of an RDB file cannot be continued.
+        if self.position.cursor.is_empty() || self.position.format == FileFormat::Rdb {
             return Ok(());
         }
         self.writer.flush(&mut self.buffer);
@@ -211,8 +237,22 @@ impl Exporter {
     }
 
     fn write_buffer(&mut self) -> anyhow::Result<()> {
+        self.writer.check()?;
         self.target.write(&self.buffer)?;
         self.buffer.clear();
         Ok(())
     }
+}
+
+/// Prefetches pages until the scan ends or the receiver is dropped.
+fn prefetch(mut scan: Scan) -> mpsc::Receiver<Result<Page, Error>> {
+    let (to, pages) = mpsc::channel(PREFETCHED_PAGES);
+    tokio::spawn(async move {
+        while let Some(page) = scan.next_page().await {
+            if to.send(page).await.is_err() {
+                return;
+            }
+        }
+    });
+    pages
 }

@@ -48,6 +48,11 @@ impl Checkpoint {
         self.path.exists()
     }
 
+    /// The table of an earlier import of a file.
+    pub fn table_of(path: &Path) -> anyhow::Result<Option<String>> {
+        Ok(checkpoint_file::load::<State>(&path.with_added_extension("import"))?.map(|state| state.table))
+    }
+
     /// Loads the position at which an earlier import stopped. Fails if the table or the file is
     /// another one.
     pub fn load(&self) -> anyhow::Result<Position> {

@@ -4,9 +4,10 @@
 //! collection as incomplete until the last. So an import can always begin a collection again.
 
 use bytes::Bytes;
+use placement::empty_key::redis_key;
 use trilith_client::{Error, Table};
 
-use crate::item_file::{COLLECTION_TYPES, FileItem, Part, Position};
+use crate::item_file::{FileItem, Part, Position, redis_type};
 
 /// A part, and how it is written.
 #[derive(Debug)]
@@ -25,13 +26,14 @@ impl PartWrite {
     /// `id` is the same for all parts of a collection, and tells them from those of another import.
     pub fn new(place: Position, item: FileItem, part: Part, id: u32, if_absent: bool) -> Self {
         let Part { number, has_more, elements } = part;
-        let name = COLLECTION_TYPES.into_iter().find(|(content, _)| *content == item.content);
-        let name = name.map_or("", |(_, name)| name);
-        let mut command: Vec<Bytes> = vec!["IMPORTPART".into(), item.key.clone(), name.into()];
+        let name = redis_type(item.content).name();
+        let mut command: Vec<Bytes> = vec!["IMPORTPART".into(), redis_key(item.key.clone()), name.into()];
         command.extend([id.into(), number].map(decimal));
         command.extend(if_absent.then(|| Bytes::from("NX")));
         command.extend(has_more.then(|| Bytes::from("MORE")));
-        if let Some(ttl_ms) = item.ttl_ms {
+        if let Some(time_ms) = item.expires_at_ms {
+            command.extend([Bytes::from("PXAT"), decimal(time_ms.max(1))]);
+        } else if let Some(ttl_ms) = item.ttl_ms {
             // A collection that expired while it was exported expires immediately.
             command.extend([Bytes::from("PX"), decimal(ttl_ms.max(1))]);
         }
@@ -53,7 +55,7 @@ impl PartWrite {
 
 /// Removes a collection if it is incomplete, by replacing it with an empty one.
 pub async fn remove_incomplete(table: &Table, key: Bytes) -> Result<(), Error> {
-    let mut command = vec![Bytes::from("IMPORTPART"), key];
+    let mut command = vec![Bytes::from("IMPORTPART"), redis_key(key)];
     command.extend(["list", "0", "0", "NX", "ELEMENTS"].map(Bytes::from));
     table.command(command).await.map(drop)
 }

@@ -10,9 +10,10 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use trilith_client::{Condition, ContentKind};
 
 use super::collection::PartWrite;
+use super::source::Pass;
 use super::tracker::{Counts, ImportError, Tracker};
 use super::worker::{CHUNK_BYTES, Chunk, worker_of};
-use crate::item_file::{FileItem, ItemReader, Position, ReadError, show_key};
+use crate::item_file::{FileItem, ItemReader, Omission, Position, ReadError, show_key};
 use crate::output::note;
 
 /// The maximum size of queued and in-flight items in KiB. In addition, memory is used for the
@@ -57,6 +58,7 @@ pub struct ImportOptions {
     pub from_line: u64,
     /// A chunk is sent when it has this many items.
     pub chunk_items: usize,
+    pub pass: Pass,
 }
 
 #[derive(Debug, Default)]
@@ -116,7 +118,7 @@ impl Dispatcher {
                     Ok(())
                 }
                 Err(ReadError::LeftOut { key, why }) => {
-                    self.tracker.leave_out(&key, why);
+                    self.leave_out(&key, why);
                     Ok(())
                 }
                 Err(fault) => {
@@ -196,6 +198,22 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Names each loss at once. The summary has only examples.
+    fn leave_out(&self, key: &[u8], why: Omission) {
+        match why {
+            Omission::NoKey if self.options.pass.is_first => {
+                note(format_args!("not imported: {}", key.escape_ascii()));
+            }
+            Omission::NoKey => {}
+            Omission::OtherDatabase(_) if self.options.pass.is_one_of_all => {}
+            Omission::Type(_) => {
+                note(format_args!("skipped the key {} {why}", show_key(key)));
+                self.tracker.leave_out(key, why);
+            }
+            _ => self.tracker.leave_out(key, why),
+        }
+    }
+
     fn send_all(&mut self, runtime: &Handle) -> Result<(), WorkersEnded> {
         (0..self.queues.len()).try_for_each(|worker| self.send(worker, runtime))
     }
@@ -225,14 +243,20 @@ impl PartialChunk {
 mod tests {
     use super::*;
     use crate::commands::import::source::SourceKind;
-    use crate::item_file::FileFormat;
+    use crate::item_file::{FileFormat, Selection};
 
     #[tokio::test]
     async fn an_item_after_an_empty_line_has_its_own_line_number() {
         let text: &[u8] = b"{\"key\":\"a\",\"value\":\"1\"}\n\n{\"key\":\"b\",\"value\":\"2\"}\n";
-        let reader = FileFormat::Jsonl.read_stream(text, None).unwrap();
+        let reader = FileFormat::Jsonl.read_stream(text, &Selection::default()).unwrap();
         let tracker = Arc::new(Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST));
-        let options = ImportOptions { condition: None, skip_bad: false, from_line: 2, chunk_items: 10 };
+        let options = ImportOptions {
+            pass: Pass::only(0),
+            condition: None,
+            skip_bad: false,
+            from_line: 2,
+            chunk_items: 10,
+        };
         let (_stop, stopped) = watch::channel(false);
         let (feed, mut queues) = Dispatcher::new(reader, tracker, stopped, options, 1);
         feed.start(Handle::current()).unwrap();
@@ -244,9 +268,17 @@ mod tests {
 
     /// Dispatches lines to one worker that acknowledges everything. Returns the number of values and parts in each chunk.
     async fn dispatch(lines: &[&str]) -> (Vec<(usize, usize)>, Arc<Tracker>) {
-        let reader = FileFormat::Jsonl.read_stream(std::io::Cursor::new(lines.join("\n")), None).unwrap();
+        let reader = FileFormat::Jsonl
+            .read_stream(std::io::Cursor::new(lines.join("\n")), &Selection::default())
+            .unwrap();
         let tracker = Arc::new(Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST));
-        let options = ImportOptions { condition: None, skip_bad: true, from_line: 0, chunk_items: 10 };
+        let options = ImportOptions {
+            pass: Pass::only(0),
+            condition: None,
+            skip_bad: true,
+            from_line: 0,
+            chunk_items: 10,
+        };
         let (_stop, stopped) = watch::channel(false);
         let (feed, mut queues) = Dispatcher::new(reader, Arc::clone(&tracker), stopped, options, 1);
         feed.start(Handle::current()).unwrap();

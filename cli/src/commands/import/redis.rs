@@ -1,20 +1,23 @@
 //! Reads the keys of a running Redis.
 //!
 //! ```text
-//!   SCAN ─▶ keys ─▶ TYPE, STRLEN ─┬─▶ strings ─▶ GET, PTTL ─▶ items
-//!                                 └─▶ collections ─▶ MEMORY USAGE ─▶ PTTL, DUMP ─▶ parts
+//!   SCAN ─▶ keys ─▶ TYPE, STRLEN ─┬─▶ strings ─▶ GET, deadline ─▶ items
+//!                                 └─▶ collections ─▶ MEMORY USAGE ─▶ deadline, DUMP ─▶ parts
 //! ```
 //!
 //! DUMP has a whole collection as it was at one moment, also the groups of a stream.
 
 use std::collections::VecDeque;
 use std::io;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use placement::empty_key::stored_key;
 
 use self::connection::{RedisConnection, add_command};
 use crate::item_file::{
-    DumpReader, FileItem, ItemReader, Location, MAX_ITEM_BYTES, Position, ReadError, collection_type,
+    DumpReader, FileItem, ItemReader, Location, MAX_ITEM_BYTES, Omission, Position, ReadError,
+    collection_type,
 };
 
 mod connection;
@@ -27,6 +30,9 @@ const VALUES_BYTES: usize = 4 << 20;
 /// A reader of the keys in a database of a running Redis.
 pub struct RedisReader {
     connection: RedisConnection,
+    /// Redis 6 has no PEXPIRETIME. Its TTLs count from the time of the request.
+    has_deadlines: bool,
+    requested_at: SystemTime,
     /// The cursor of the next SCAN; `None` after the last one.
     cursor: Option<Bytes>,
     /// The number of keys that SCAN has returned.
@@ -48,6 +54,8 @@ impl RedisReader {
     pub fn connect(url: &str) -> anyhow::Result<Self> {
         Ok(Self {
             connection: RedisConnection::open(url)?,
+            has_deadlines: false,
+            requested_at: SystemTime::now(),
             cursor: Some(Bytes::from_static(b"0")),
             scanned: 0,
             strings: VecDeque::new(),
@@ -63,32 +71,55 @@ impl RedisReader {
         self.connection.name()
     }
 
-    /// The number of the database.
-    pub fn database(&self) -> u64 {
+    /// The database in the URL.
+    pub fn named_database(&self) -> Option<u64> {
         self.connection.database
     }
 
-    /// The other databases with keys, and their numbers of keys.
-    pub fn other_databases(&mut self) -> io::Result<Vec<(u64, u64)>> {
-        let mut command = Vec::new();
-        add_command(&mut command, &[b"INFO", b"keyspace"]);
-        self.connection.send(&command)?;
-        let info = self.connection.string()?;
+    /// The databases with keys, and their numbers of keys.
+    pub fn databases(&mut self) -> io::Result<Vec<(u64, u64)>> {
         // A line is `db2:keys=7,expires=0,avg_ttl=0`.
         let parse = |line: &str| {
             let (database, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
             Some((database.parse().ok()?, counts.split(',').next()?.parse().ok()?))
         };
-        let is_other = |(database, _): &(u64, u64)| *database != self.database();
-        Ok(String::from_utf8_lossy(&info).lines().filter_map(parse).filter(is_other).collect())
+        Ok(self.info("keyspace")?.lines().filter_map(parse).collect())
     }
 
-    /// The number of keys in the database.
-    pub fn key_count(&mut self) -> io::Result<u64> {
-        let mut command = Vec::new();
-        add_command(&mut command, &[b"DBSIZE"]);
-        self.connection.send(&command)?;
+    /// The number of the libraries of functions.
+    pub fn libraries(&mut self) -> io::Result<u64> {
+        let parse = |line: &str| line.strip_prefix("number_of_libraries:")?.parse().ok();
+        Ok(self.info("memory")?.lines().find_map(parse).unwrap_or(0))
+    }
+
+    /// Chooses the database to read. Returns the number of its keys.
+    pub fn select(&mut self, database: u64) -> io::Result<u64> {
+        self.connection.select(database)?;
+        let mut commands = Vec::new();
+        add_command(&mut commands, &[b"PEXPIRETIME", b"trilith"]);
+        add_command(&mut commands, &[b"DBSIZE"]);
+        self.connection.send(&commands)?;
+        self.has_deadlines = self.connection.optional_integer()?.is_some();
         self.connection.integer().map(i64::unsigned_abs)
+    }
+
+    fn info(&mut self, section: &str) -> io::Result<String> {
+        let mut command = Vec::new();
+        add_command(&mut command, &[b"INFO", section.as_bytes()]);
+        self.connection.send(&command)?;
+        Ok(String::from_utf8_lossy(&self.connection.string()?).into_owned())
+    }
+
+    fn request_deadline(&mut self, commands: &mut Vec<u8>, key: &[u8]) {
+        self.requested_at = SystemTime::now();
+        add_command(commands, &[if self.has_deadlines { b"PEXPIRETIME" } else { b"PTTL" }, key]);
+    }
+
+    /// The deadline for the reply to [`Self::request_deadline`].
+    fn deadline_of(&self, reply: i64) -> Option<u64> {
+        let requested_at_ms =
+            self.requested_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        Some(u64::try_from(reply).ok()? + if self.has_deadlines { 0 } else { requested_at_ms })
     }
 
     /// Requests the next keys and their types.
@@ -120,7 +151,7 @@ impl RedisReader {
                 b"string" => self.strings.push_back((key, length?.unsigned_abs() as usize)),
                 name if collection_type(name).is_some() => collections.push(key),
                 name => {
-                    let why = format!("of type {}", String::from_utf8_lossy(name));
+                    let why = Omission::Type(String::from_utf8_lossy(name).into_owned());
                     self.found.push_back(Err(ReadError::LeftOut { key, why }));
                 }
             }
@@ -146,7 +177,7 @@ impl RedisReader {
         while bytes < VALUES_BYTES
             && let Some((key, size)) = self.collections.pop_front()
         {
-            add_command(&mut commands, &[b"PTTL", &key]);
+            self.request_deadline(&mut commands, &key);
             add_command(&mut commands, &[b"DUMP", &key]);
             self.requested.push_back(key);
             bytes += size;
@@ -162,7 +193,8 @@ impl RedisReader {
         if ttl < -1 {
             return Ok(self.connection.skip_string(length)?);
         }
-        let begun = DumpReader::begin(self.connection.input(), length, key, u64::try_from(ttl).ok());
+        let deadline = self.deadline_of(ttl);
+        let begun = DumpReader::begin(self.connection.input(), length, stored_key(key), deadline);
         if matches!(begun, Err(ReadError::LeftOut { .. })) {
             self.connection.skip_string(0)?;
         }
@@ -194,7 +226,7 @@ impl RedisReader {
                 continue;
             }
             add_command(&mut commands, &[b"GET", &key]);
-            add_command(&mut commands, &[b"PTTL", &key]);
+            self.request_deadline(&mut commands, &key);
             keys.push(key);
             bytes += length;
         }
@@ -205,7 +237,12 @@ impl RedisReader {
             if let Some(value) = value
                 && ttl >= -1
             {
-                let item = FileItem { key, value, ttl_ms: u64::try_from(ttl).ok(), ..FileItem::default() };
+                let item = FileItem {
+                    key: stored_key(key),
+                    value,
+                    expires_at_ms: self.deadline_of(ttl),
+                    ..FileItem::default()
+                };
                 self.found.push_back(item.validated().map_err(|why| ReadError::Item { at, why }));
             }
         }

@@ -8,7 +8,7 @@ use units::show_bytes;
 
 use super::tracker::{Counts, ImportError, LeftOutKeys, Tracker};
 use crate::exit::Exit;
-use crate::item_file::Location;
+use crate::item_file::{Location, Omission};
 use crate::output::note;
 use crate::quantity::show_count;
 
@@ -56,7 +56,7 @@ pub fn print_failure(name: &str, tracker: &Tracker, can_resume: bool, interrupte
 }
 
 /// Prints which keys were not imported.
-pub fn print_left_out(left_out: &BTreeMap<String, LeftOutKeys>) {
+pub fn print_left_out(left_out: &BTreeMap<Omission, LeftOutKeys>) {
     for (why, LeftOutKeys { count, examples }) in left_out {
         let keys = if *count == 1 { "key" } else { "keys" };
         let more = if *count > examples.len() as u64 { ", …" } else { "" };
@@ -66,11 +66,17 @@ pub fn print_left_out(left_out: &BTreeMap<String, LeftOutKeys>) {
 }
 
 /// Formats the counts as JSON.
-pub fn counts_json(counts: Counts, left_out: &BTreeMap<String, LeftOutKeys>, took: Duration) -> Value {
+pub fn counts_json(
+    table: &str,
+    counts: Counts,
+    left_out: &BTreeMap<Omission, LeftOutKeys>,
+    took: Duration,
+) -> Value {
     let left_out = left_out.iter().map(
-        |(why, LeftOutKeys { count, examples })| json!({"keys": count, "reason": why, "examples": examples}),
+        |(why, LeftOutKeys { count, examples })| json!({"keys": count, "reason": why.to_string(), "examples": examples}),
     );
     json!({
+        "table": table,
         "imported": counts.imported,
         "present": counts.present,
         "skipped": counts.skipped,

@@ -1,6 +1,5 @@
 //! The input of an import: a file, a stream, or a running Redis.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
@@ -13,19 +12,30 @@ use super::redis::RedisReader;
 use super::{Import, SourceFile};
 use crate::arguments::Global;
 use crate::exit::UsageError;
-use crate::item_file::{ChosenColumns, FileFormat, ItemReader, Location, Position, ReadError, read_rdb};
+use crate::item_file::{
+    ChosenColumns, FileFormat, ItemReader, Location, Position, ReadError, Selection, databases_of_rdb,
+};
 use crate::output::note;
 use crate::quantity::show_count;
 
 /// What an import reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceKind {
-    /// Items in one of our formats.
+    /// A file or a stream.
     Items(FileFormat),
-    /// An RDB file of Redis.
-    Rdb,
     /// A running Redis.
     Redis,
+}
+
+const RDB: SourceKind = SourceKind::Items(FileFormat::Rdb);
+
+/// The import into one table. Each database of a Redis has its own.
+#[derive(Debug, Clone, Copy)]
+pub struct Pass {
+    pub database: u64,
+    pub is_first: bool,
+    /// Whether the other databases are imported too.
+    pub is_one_of_all: bool,
 }
 
 /// An open input.
@@ -44,57 +54,97 @@ pub struct Source {
     pub file: Option<SourceFile>,
 }
 
+impl Pass {
+    pub fn only(database: u64) -> Self {
+        Self { database, is_first: true, is_one_of_all: false }
+    }
+}
+
 impl SourceKind {
     /// Converts a position to the form shown to users.
     pub fn location(self, place: Position) -> Location {
         match self {
             Self::Items(format) => format.location(place),
-            Self::Rdb => Location::Byte(place.offset),
             Self::Redis => Location::ScannedKeys(place.offset),
         }
     }
 }
 
 impl Import {
-    /// Opens the input.
-    pub(super) fn open(&self, global: &Global) -> anyhow::Result<Source> {
+    /// Without a chosen database or table, all databases of a Redis are imported. A stream can be read only once.
+    pub(super) fn passes(&self, global: &Global) -> anyhow::Result<Vec<Pass>> {
         let kind = self.kind()?;
         self.check_options(kind)?;
-        let columns = self.key.clone().map(|key| ChosenColumns { key, value: self.value.clone() });
-        let format = match kind {
-            SourceKind::Redis => return connect(&self.file.to_string_lossy(), global),
-            SourceKind::Rdb => None,
-            SourceKind::Items(format) => Some(format),
+        let only = |database: Option<u64>| Ok(vec![Pass::only(database.unwrap_or(0))]);
+        let mut databases = match kind {
+            SourceKind::Redis => {
+                let mut reader = RedisReader::connect(&self.file.to_string_lossy())?;
+                if global.table_is_given || reader.named_database().is_some() {
+                    return only(reader.named_database());
+                }
+                let listed = reader.databases().map_err(|error| {
+                    anyhow::anyhow!(
+                        "{}: cannot list the databases, so end the URL with one, such as /0: {error}",
+                        reader.name()
+                    )
+                })?;
+                listed.into_iter().map(|(database, _)| database).collect()
+            }
+            RDB if !global.table_is_given && self.db.is_none() && self.file.is_file() => {
+                self.databases_of_file()?
+            }
+            SourceKind::Items(_) => return only(self.db),
         };
-        let table =
-            if kind == SourceKind::Rdb { choose_table(self.db, global) } else { global.table.clone() };
-        if let Some(format) = format.filter(|_| self.file == Path::new("-")) {
-            return self
-                .stream(kind, "standard input", table, || format.read_standard_input(columns.as_ref()));
+        if databases.is_empty() {
+            databases.push(0);
+        }
+        let pass = |(index, database)| Pass { database, is_first: index == 0, is_one_of_all: true };
+        Ok(databases.into_iter().enumerate().map(pass).collect())
+    }
+
+    /// The databases of an RDB file that are still to be imported.
+    fn databases_of_file(&self) -> anyhow::Result<Vec<u64>> {
+        let name = self.file.display();
+        let file = File::open(&self.file).with_context(|| format!("cannot read {name}"))?;
+        let mut databases = databases_of_rdb(file).with_context(|| name.to_string())?;
+        if self.resume
+            && let Some(table) = Checkpoint::table_of(&self.file)?
+        {
+            let stopped =
+                databases.iter().position(|database| TableName::of_database(*database).as_str() == table);
+            databases.drain(..stopped.unwrap_or(0));
+        }
+        Ok(databases)
+    }
+
+    /// Opens the input.
+    pub(super) fn open(&self, pass: Pass, global: &Global) -> anyhow::Result<Source> {
+        let kind = self.kind()?;
+        let SourceKind::Items(format) = kind else {
+            return connect(&self.file.to_string_lossy(), pass, global);
+        };
+        let columns = self.key.clone().map(|key| ChosenColumns { key, value: self.value.clone() });
+        let selection = &Selection { columns, database: pass.database };
+        let table = if kind == RDB { choose_table(pass.database, global) } else { global.table.clone() };
+        if self.file == Path::new("-") {
+            return self.stream(kind, "standard input", table, || format.read_standard_input(selection));
         }
         let name = self.file.display().to_string();
         let file = File::open(&self.file).with_context(|| format!("cannot read {name}"))?;
         let data = file.metadata().with_context(|| format!("cannot read {name}"))?;
         anyhow::ensure!(!data.is_dir(), "{name} is a folder");
         if !data.is_file() {
-            return self.stream(kind, &name, table, || match format {
-                Some(format) => format.read_stream(BufReader::new(file), columns.as_ref()),
-                None => read_rdb(file, self.db, None),
-            });
+            return self.stream(kind, &name, table, || format.read_stream(BufReader::new(file), selection));
         }
         let checkpoint = Checkpoint::new(&self.file, file.try_clone()?, &table);
-        let from = self.resume.then(|| checkpoint.load()).transpose()?;
+        let from = (self.resume && pass.is_first).then(|| checkpoint.load()).transpose()?;
         if from.is_none() && checkpoint.exists() {
             note(format_args!(
                 "starting from the beginning: use --resume to continue at the checkpoint in {}",
                 checkpoint.path().display()
             ));
         }
-        let reader = match format {
-            Some(format) => format.read_file(file, from, columns.as_ref()),
-            None => read_rdb(file, self.db, from),
-        };
-        let reader = reader.with_context(|| name.clone())?;
+        let reader = format.read_file(file, from, selection).with_context(|| name.clone())?;
         let from = from.unwrap_or_else(|| reader.position());
         let end = Some(data.len());
         Ok(Source {
@@ -104,7 +154,7 @@ impl Import {
             reader,
             from,
             end,
-            file: Some(SourceFile { checkpoint, is_resumable: true }),
+            file: Some(SourceFile { checkpoint, is_resumable: true, follows_others: !pass.is_first }),
         })
     }
 
@@ -112,12 +162,9 @@ impl Import {
         if self.file.to_string_lossy().contains("://") {
             return Ok(SourceKind::Redis);
         }
-        if self.format.is_none() && self.file.extension() == Some(OsStr::new("rdb")) {
-            return Ok(SourceKind::Rdb);
-        }
         let format = self.format.or_else(|| FileFormat::from_extension(&self.file));
         format.map(SourceKind::Items).ok_or_else(|| {
-            UsageError("unknown file extension: set --format to jsonl, csv or binary".to_owned())
+            UsageError("unknown file extension: set --format to jsonl, csv, binary or rdb".to_owned())
         })
     }
 
@@ -131,7 +178,7 @@ impl Import {
             ),
             (!has_lines && self.from_line.is_some(), "--from-line works only with JSON lines and CSV"),
             (kind != SourceKind::Items(FileFormat::Csv) && self.key.is_some(), "--key works only with CSV"),
-            (kind != SourceKind::Rdb && self.db != 0, "--db works only with RDB files"),
+            (kind != RDB && self.db.is_some(), "--db works only with RDB files"),
             (kind == SourceKind::Redis && self.resume, "--resume requires a file: repeat the import instead"),
         ];
         match wrong.into_iter().find(|(is_wrong, _)| *is_wrong) {
@@ -162,14 +209,20 @@ impl Import {
     }
 }
 
-fn connect(url: &str, global: &Global) -> anyhow::Result<Source> {
+fn connect(url: &str, pass: Pass, global: &Global) -> anyhow::Result<Source> {
     let mut reader = RedisReader::connect(url)?;
     let (name, from) = (reader.name().to_owned(), reader.position());
-    let end = reader.key_count().map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
-    let table = choose_table(reader.database(), global);
-    match reader.other_databases() {
-        Ok(others) => {
-            for (database, count) in others {
+    let end = reader.select(pass.database).map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
+    let table = choose_table(pass.database, global);
+    if pass.is_first
+        && let Ok(libraries @ 1..) = reader.libraries()
+    {
+        note(format_args!("not imported: the functions of FUNCTION LIST (libraries: {libraries})"));
+    }
+    match reader.databases() {
+        Ok(_) if pass.is_one_of_all => {}
+        Ok(all) => {
+            for (database, count) in all.into_iter().filter(|(database, _)| *database != pass.database) {
                 let keys = if count == 1 { "key" } else { "keys" };
                 note(format_args!("not imported: {} {keys} in database {database}", show_count(count)));
             }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use trilith_client::Error;
 
 use super::source::SourceKind;
-use crate::item_file::{Location, Position, ReadError, show_key};
+use crate::item_file::{Location, Omission, Position, ReadError, show_key};
 
 /// How many examples of left out keys are shown.
 const MAX_EXAMPLES: usize = 3;
@@ -30,7 +30,7 @@ struct State {
     /// The first error in the order of the file, and its position.
     error: Option<(Position, ImportError)>,
     /// The keys that cannot be imported, by what distinguishes them from others.
-    left_out: BTreeMap<String, LeftOutKeys>,
+    left_out: BTreeMap<Omission, LeftOutKeys>,
     is_read: bool,
 }
 
@@ -125,7 +125,7 @@ impl Tracker {
     }
 
     /// Counts a key that cannot be imported.
-    pub fn leave_out(&self, key: &[u8], why: String) {
+    pub fn leave_out(&self, key: &[u8], why: Omission) {
         let mut state = self.state();
         let keys = state.left_out.entry(why).or_default();
         keys.count += 1;
@@ -135,7 +135,7 @@ impl Tracker {
     }
 
     /// The keys that cannot be imported, by what distinguishes them from others.
-    pub fn left_out(&self) -> BTreeMap<String, LeftOutKeys> {
+    pub fn left_out(&self) -> BTreeMap<Omission, LeftOutKeys> {
         self.state().left_out.clone()
     }
 

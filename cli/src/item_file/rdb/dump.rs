@@ -7,16 +7,13 @@
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
+use commands::rdb::{ElementReader, Part, RdbInput, VALKEY_TYPE, collection_encoding, invalid, value_layout};
 
-use super::collection::{CollectionReader, collection_encoding};
-use super::input::{RdbInput, invalid};
-use super::layout::{Part, value_layout};
-use crate::item_file::{FileItem, ReadError};
+use super::collection::CollectionReader;
+use crate::item_file::{FileItem, Omission, ReadError};
 
 /// The length of the version and the checksum.
 const TRAILER_BYTES: u64 = 10;
-/// The only type that Valkey has and Redis has not. A dump does not name its server.
-const VALKEY_TYPE: u8 = 22;
 
 /// The state of the dump that is being read.
 #[derive(Debug)]
@@ -31,20 +28,20 @@ impl DumpReader {
         input: impl BufRead,
         length: u64,
         key: Bytes,
-        ttl_ms: Option<u64>,
+        expires_at_ms: Option<u64>,
     ) -> Result<Self, ReadError> {
         let mut input = RdbInput::new(input.take(length));
         let [code] = input.array()?;
-        let Some(encoding) = collection_encoding(code, code == VALKEY_TYPE) else {
-            input.skip(&[Part::Bytes(length - input.offset())])?;
-            let why = match value_layout(code, code == VALKEY_TYPE) {
-                Some((name, _)) => format!("of type {name}"),
-                None => format!("with the unknown encoding {code}"),
-            };
-            return Err(ReadError::LeftOut { key, why });
-        };
-        let collection = CollectionReader::begin(&mut input, key, encoding, ttl_ms)?;
-        Ok(Self { collection, remaining_bytes: length - input.offset() })
+        if let Some(encoding) = collection_encoding(code, code == VALKEY_TYPE)
+            && let Some(elements) = ElementReader::begin(&mut input, encoding)?
+        {
+            let collection = CollectionReader::new(key, encoding.0, expires_at_ms, elements);
+            return Ok(Self { collection, remaining_bytes: length - input.offset() });
+        }
+        input.skip(&[Part::Bytes(length - input.offset())])?;
+        let name = value_layout(code, code == VALKEY_TYPE)
+            .map_or_else(|| format!("number {code}"), |(name, _)| name.to_owned());
+        Err(ReadError::LeftOut { key, why: Omission::Type(name) })
     }
 
     /// Reads the next part. After the last one, the input is at the end of the dump.

@@ -112,8 +112,8 @@ fn collections_are_read_in_the_encodings_of_each_version() {
         );
         assert_eq!(fatal_error(file), None);
     }
-    let ttls = read(VALKEY, 0, None).into_iter().filter_map(|found| found.ok()?.1.ttl_ms);
-    assert_eq!(ttls.collect::<Vec<_>>(), [1_500]);
+    let ttls = read(VALKEY, 0, None).into_iter().filter_map(|found| found.ok()?.1.expires_at_ms);
+    assert_eq!(ttls.collect::<Vec<_>>(), [4_102_444_801_500]);
 }
 
 #[test]
@@ -170,8 +170,8 @@ fn strings_are_read_and_some_keys_are_left_out() {
     for found in read(FILE, 0, None) {
         match found {
             Ok((_, item)) if item.part.is_some() => {}
-            Ok((_, item)) => drop(items.insert(item.key, (item.value, item.ttl_ms))),
-            Err(ReadError::LeftOut { key, why }) => left_out.entry(why).or_default().push(key),
+            Ok((_, item)) => drop(items.insert(item.key, (item.value, item.expires_at_ms))),
+            Err(ReadError::LeftOut { key, why }) => left_out.entry(why.to_string()).or_default().push(key),
             Err(error) => panic!("{error}"),
         }
     }
@@ -183,18 +183,50 @@ fn strings_are_read_and_some_keys_are_left_out() {
         (b"int32", b"-70000", None),
         (b"int64", b"12345678901", None),
         (b"int8", b"-7", None),
-        (b"lasting", b"v", Some(1_500)),
+        (b"lasting", b"v", Some(4_102_444_801_500)),
         (b"text", b"hello", None),
     ];
     let items: Vec<_> = items.iter().map(|(key, (value, ttl))| (&key[..], &value[..], *ttl)).collect();
     assert_eq!(items, expected);
     let counts: Vec<_> = left_out.iter().map(|(why, keys)| (why.as_str(), keys.len())).collect();
-    let expected = [("in database 3", 1), ("of type hash with field TTLs", 2), ("with an expired TTL", 1)];
+    let expected = [
+        ("in database 3", 1),
+        ("of type hash with field TTLs", 2),
+        ("outside of the databases", 1),
+        ("with an expired TTL", 1),
+    ];
     assert_eq!(counts, expected);
 }
 
 #[test]
+fn arrays_and_functions_are_named_and_skipped() {
+    let functions = b"\xf5\x10#!lua name=lib\nx";
+    let array = b"\x1c\x01a\x03\0\x03\x03\x02hi\x04\x01\x0c\0\0\0\0\0\0\0\x06\0\x04long";
+    let with_cursor = b"\x1c\x01b\x02\x01\x01\0\x03\x01x\x01\x03\x01y";
+    let found = read(&[&b"REDIS0004"[..], functions, array, with_cursor, b"\xff"].concat(), 0, None);
+    let named = found.into_iter().map(|found| match found {
+        Err(ReadError::LeftOut { key, why }) => format!("{} {why}", key.escape_ascii()),
+        other => panic!("{other:?}"),
+    });
+    let expected =
+        ["the functions of #!lua name=lib outside of the databases", "a of type array", "b of type array"];
+    assert_eq!(named.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_written_file_has_the_items_that_were_read() {
+    let mut writer = crate::item_file::FileFormat::Rdb.writer(0);
+    let mut file = Vec::new();
+    writer.begin(&mut file);
+    read(VALKEY, 0, None).into_iter().flatten().for_each(|(_, item)| writer.write(&item, &mut file));
+    writer.finish(&mut file);
+    assert_eq!(fatal_error(&file), None);
+    assert_eq!(collections(&file), collections(VALKEY));
+}
+
+#[test]
 fn another_database_can_be_read() {
+    assert_eq!(crate::item_file::databases_of_rdb(FILE).unwrap(), [0, 3]);
     let items: Vec<_> = read(FILE, 3, None).into_iter().filter_map(Result::ok).collect();
     assert_eq!(items.iter().map(|(_, item)| &item.key[..]).collect::<Vec<_>>(), [b"other"]);
 }

@@ -811,7 +811,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59, 0}
 }
 
 type TableSettings struct {
@@ -1661,6 +1661,7 @@ type PutRequest struct {
 	TtlMs         uint64                 `protobuf:"varint,5,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	Content       ContentKind            `protobuf:"varint,6,opt,name=content,proto3,enum=trilith.v1.ContentKind" json:"content,omitempty"`
 	Retry         *Retry                 `protobuf:"bytes,7,opt,name=retry,proto3" json:"retry,omitempty"`
+	ExpiresAtMs   uint64                 `protobuf:"varint,8,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1742,6 +1743,13 @@ func (x *PutRequest) GetRetry() *Retry {
 		return x.Retry
 	}
 	return nil
+}
+
+func (x *PutRequest) GetExpiresAtMs() uint64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
 }
 
 type PutResponse struct {
@@ -3335,20 +3343,22 @@ func (x *ReplyPair) GetValue() *Reply {
 }
 
 type ExecuteRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Table          string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Commands       []*CommandLine         `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
-	Atomic         bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
-	Watched        []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
-	Resp3          bool                   `protobuf:"varint,5,opt,name=resp3,proto3" json:"resp3,omitempty"`
-	Retry          *Retry                 `protobuf:"bytes,6,opt,name=retry,proto3" json:"retry,omitempty"`
-	ReplyBytes     uint64                 `protobuf:"varint,7,opt,name=reply_bytes,json=replyBytes,proto3" json:"reply_bytes,omitempty"`
-	MustAdvance    bool                   `protobuf:"varint,8,opt,name=must_advance,json=mustAdvance,proto3" json:"must_advance,omitempty"`
-	BlockMs        uint64                 `protobuf:"varint,9,opt,name=block_ms,json=blockMs,proto3" json:"block_ms,omitempty"`
-	BlockedSinceMs uint64                 `protobuf:"varint,10,opt,name=blocked_since_ms,json=blockedSinceMs,proto3" json:"blocked_since_ms,omitempty"`
-	Environment    *ExecuteEnvironment    `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Table           string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Commands        []*CommandLine         `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	Atomic          bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
+	Watched         []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
+	Resp3           bool                   `protobuf:"varint,5,opt,name=resp3,proto3" json:"resp3,omitempty"`
+	Retry           *Retry                 `protobuf:"bytes,6,opt,name=retry,proto3" json:"retry,omitempty"`
+	ReplyBytes      uint64                 `protobuf:"varint,7,opt,name=reply_bytes,json=replyBytes,proto3" json:"reply_bytes,omitempty"`
+	MustAdvance     bool                   `protobuf:"varint,8,opt,name=must_advance,json=mustAdvance,proto3" json:"must_advance,omitempty"`
+	BlockMs         uint64                 `protobuf:"varint,9,opt,name=block_ms,json=blockMs,proto3" json:"block_ms,omitempty"`
+	BlockedSinceMs  uint64                 `protobuf:"varint,10,opt,name=blocked_since_ms,json=blockedSinceMs,proto3" json:"blocked_since_ms,omitempty"`
+	Environment     *ExecuteEnvironment    `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
+	HasBlocked      bool                   `protobuf:"varint,12,opt,name=has_blocked,json=hasBlocked,proto3" json:"has_blocked,omitempty"`
+	ReportsAccesses bool                   `protobuf:"varint,13,opt,name=reports_accesses,json=reportsAccesses,proto3" json:"reports_accesses,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ExecuteRequest) Reset() {
@@ -3456,6 +3466,20 @@ func (x *ExecuteRequest) GetEnvironment() *ExecuteEnvironment {
 		return x.Environment
 	}
 	return nil
+}
+
+func (x *ExecuteRequest) GetHasBlocked() bool {
+	if x != nil {
+		return x.HasBlocked
+	}
+	return false
+}
+
+func (x *ExecuteRequest) GetReportsAccesses() bool {
+	if x != nil {
+		return x.ReportsAccesses
+	}
+	return false
 }
 
 type CommandLine struct {
@@ -3695,14 +3719,18 @@ func (x *ExecuteEnvironment) GetDatabase() uint64 {
 }
 
 type ExecuteResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Replies       [][]byte               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
-	Aborted       []byte                 `protobuf:"bytes,2,opt,name=aborted,proto3" json:"aborted,omitempty"`
-	Blocked       *CommandLine           `protobuf:"bytes,3,opt,name=blocked,proto3" json:"blocked,omitempty"`
-	Watched       []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
-	Published     [][]byte               `protobuf:"bytes,5,rep,name=published,proto3" json:"published,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Replies        [][]byte               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
+	Aborted        []byte                 `protobuf:"bytes,2,opt,name=aborted,proto3" json:"aborted,omitempty"`
+	Blocked        *CommandLine           `protobuf:"bytes,3,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	Watched        []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
+	LastMessage    *MessagePosition       `protobuf:"bytes,5,opt,name=last_message,json=lastMessage,proto3" json:"last_message,omitempty"`
+	Accesses       []*KeyAccess           `protobuf:"bytes,6,rep,name=accesses,proto3" json:"accesses,omitempty"`
+	Hits           uint32                 `protobuf:"varint,7,opt,name=hits,proto3" json:"hits,omitempty"`
+	Misses         uint32                 `protobuf:"varint,8,opt,name=misses,proto3" json:"misses,omitempty"`
+	SlowestCommand uint32                 `protobuf:"varint,9,opt,name=slowest_command,json=slowestCommand,proto3" json:"slowest_command,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExecuteResponse) Reset() {
@@ -3763,11 +3791,211 @@ func (x *ExecuteResponse) GetWatched() []*WatchedKey {
 	return nil
 }
 
-func (x *ExecuteResponse) GetPublished() [][]byte {
+func (x *ExecuteResponse) GetLastMessage() *MessagePosition {
 	if x != nil {
-		return x.Published
+		return x.LastMessage
 	}
 	return nil
+}
+
+func (x *ExecuteResponse) GetAccesses() []*KeyAccess {
+	if x != nil {
+		return x.Accesses
+	}
+	return nil
+}
+
+func (x *ExecuteResponse) GetHits() uint32 {
+	if x != nil {
+		return x.Hits
+	}
+	return 0
+}
+
+func (x *ExecuteResponse) GetMisses() uint32 {
+	if x != nil {
+		return x.Misses
+	}
+	return 0
+}
+
+func (x *ExecuteResponse) GetSlowestCommand() uint32 {
+	if x != nil {
+		return x.SlowestCommand
+	}
+	return 0
+}
+
+type MessagePosition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bucket        uint32                 `protobuf:"varint,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MessagePosition) Reset() {
+	*x = MessagePosition{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessagePosition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessagePosition) ProtoMessage() {}
+
+func (x *MessagePosition) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MessagePosition.ProtoReflect.Descriptor instead.
+func (*MessagePosition) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *MessagePosition) GetBucket() uint32 {
+	if x != nil {
+		return x.Bucket
+	}
+	return 0
+}
+
+func (x *MessagePosition) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+type ChannelMessage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Channel       []byte                 `protobuf:"bytes,1,opt,name=channel,proto3" json:"channel,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
+	IsShard       bool                   `protobuf:"varint,3,opt,name=is_shard,json=isShard,proto3" json:"is_shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChannelMessage) Reset() {
+	*x = ChannelMessage{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChannelMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChannelMessage) ProtoMessage() {}
+
+func (x *ChannelMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChannelMessage.ProtoReflect.Descriptor instead.
+func (*ChannelMessage) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ChannelMessage) GetChannel() []byte {
+	if x != nil {
+		return x.Channel
+	}
+	return nil
+}
+
+func (x *ChannelMessage) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *ChannelMessage) GetIsShard() bool {
+	if x != nil {
+		return x.IsShard
+	}
+	return false
+}
+
+type KeyAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	IsWrite       bool                   `protobuf:"varint,3,opt,name=is_write,json=isWrite,proto3" json:"is_write,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyAccess) Reset() {
+	*x = KeyAccess{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyAccess) ProtoMessage() {}
+
+func (x *KeyAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyAccess.ProtoReflect.Descriptor instead.
+func (*KeyAccess) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *KeyAccess) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *KeyAccess) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *KeyAccess) GetIsWrite() bool {
+	if x != nil {
+		return x.IsWrite
+	}
+	return false
 }
 
 type Operation struct {
@@ -3791,7 +4019,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +4031,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +4044,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Operation) GetOperation() isOperation_Operation {
@@ -4002,7 +4230,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4014,7 +4242,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4027,7 +4255,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Result) GetResult() isResult_Result {
@@ -4218,7 +4446,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4230,7 +4458,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4243,7 +4471,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BatchRequest) GetTable() string {
@@ -4284,7 +4512,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4524,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4309,7 +4537,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *BatchResponse) GetResults() []*Result {
@@ -4344,7 +4572,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4356,7 +4584,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4369,7 +4597,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -4493,7 +4721,7 @@ type TxnRequest struct {
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4505,7 +4733,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4518,7 +4746,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TxnRequest) GetTable() string {
@@ -4566,7 +4794,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4806,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4819,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TxnResponse) GetSucceeded() bool {
@@ -4628,7 +4856,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4640,7 +4868,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4653,7 +4881,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ScanRequest) GetTable() string {
@@ -4750,7 +4978,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4762,7 +4990,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4775,7 +5003,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ScanResponse) GetItems() []*Item {
@@ -4818,7 +5046,7 @@ type QueryRequest struct {
 
 func (x *QueryRequest) Reset() {
 	*x = QueryRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4830,7 +5058,7 @@ func (x *QueryRequest) String() string {
 func (*QueryRequest) ProtoMessage() {}
 
 func (x *QueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4843,7 +5071,7 @@ func (x *QueryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
 func (*QueryRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QueryRequest) GetTable() string {
@@ -5011,7 +5239,7 @@ type IndexValues struct {
 
 func (x *IndexValues) Reset() {
 	*x = IndexValues{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5023,7 +5251,7 @@ func (x *IndexValues) String() string {
 func (*IndexValues) ProtoMessage() {}
 
 func (x *IndexValues) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5036,7 +5264,7 @@ func (x *IndexValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValues.ProtoReflect.Descriptor instead.
 func (*IndexValues) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *IndexValues) GetValues() []string {
@@ -5056,7 +5284,7 @@ type IndexRange struct {
 
 func (x *IndexRange) Reset() {
 	*x = IndexRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5068,7 +5296,7 @@ func (x *IndexRange) String() string {
 func (*IndexRange) ProtoMessage() {}
 
 func (x *IndexRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5081,7 +5309,7 @@ func (x *IndexRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexRange.ProtoReflect.Descriptor instead.
 func (*IndexRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *IndexRange) GetFrom() string {
@@ -5110,7 +5338,7 @@ type QueryResponse struct {
 
 func (x *QueryResponse) Reset() {
 	*x = QueryResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5122,7 +5350,7 @@ func (x *QueryResponse) String() string {
 func (*QueryResponse) ProtoMessage() {}
 
 func (x *QueryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5135,7 +5363,7 @@ func (x *QueryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
 func (*QueryResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *QueryResponse) GetItems() []*Item {
@@ -5181,7 +5409,7 @@ type QueryPlan struct {
 
 func (x *QueryPlan) Reset() {
 	*x = QueryPlan{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5193,7 +5421,7 @@ func (x *QueryPlan) String() string {
 func (*QueryPlan) ProtoMessage() {}
 
 func (x *QueryPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5206,7 +5434,7 @@ func (x *QueryPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryPlan.ProtoReflect.Descriptor instead.
 func (*QueryPlan) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *QueryPlan) GetIndex() *IndexSettings {
@@ -5272,7 +5500,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5284,7 +5512,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5297,7 +5525,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -5370,7 +5598,7 @@ type BeginWatch struct {
 
 func (x *BeginWatch) Reset() {
 	*x = BeginWatch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5382,7 +5610,7 @@ func (x *BeginWatch) String() string {
 func (*BeginWatch) ProtoMessage() {}
 
 func (x *BeginWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5395,7 +5623,7 @@ func (x *BeginWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginWatch.ProtoReflect.Descriptor instead.
 func (*BeginWatch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *BeginWatch) GetTable() string {
@@ -5457,7 +5685,7 @@ type Interest struct {
 
 func (x *Interest) Reset() {
 	*x = Interest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5469,7 +5697,7 @@ func (x *Interest) String() string {
 func (*Interest) ProtoMessage() {}
 
 func (x *Interest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5482,7 +5710,7 @@ func (x *Interest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interest.ProtoReflect.Descriptor instead.
 func (*Interest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Interest) GetId() uint64 {
@@ -5572,7 +5800,7 @@ type KeyRange struct {
 
 func (x *KeyRange) Reset() {
 	*x = KeyRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5584,7 +5812,7 @@ func (x *KeyRange) String() string {
 func (*KeyRange) ProtoMessage() {}
 
 func (x *KeyRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5597,7 +5825,7 @@ func (x *KeyRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRange.ProtoReflect.Descriptor instead.
 func (*KeyRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *KeyRange) GetStart() []byte {
@@ -5626,7 +5854,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5638,7 +5866,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5651,7 +5879,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -5694,13 +5922,15 @@ type Event struct {
 	Interests     []uint64               `protobuf:"varint,8,rep,packed,name=interests,proto3" json:"interests,omitempty"`
 	FirstSlot     uint32                 `protobuf:"varint,9,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
 	LastSlot      uint32                 `protobuf:"varint,10,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
+	RedisEvents   *string                `protobuf:"bytes,11,opt,name=redis_events,json=redisEvents,proto3,oneof" json:"redis_events,omitempty"`
+	Message       *ChannelMessage        `protobuf:"bytes,12,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5712,7 +5942,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5725,7 +5955,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Event) GetKind() Event_Kind {
@@ -5798,6 +6028,20 @@ func (x *Event) GetLastSlot() uint32 {
 	return 0
 }
 
+func (x *Event) GetRedisEvents() string {
+	if x != nil && x.RedisEvents != nil {
+		return *x.RedisEvents
+	}
+	return ""
+}
+
+func (x *Event) GetMessage() *ChannelMessage {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
 type StreamRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Operations    []*Operation           `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
@@ -5807,7 +6051,7 @@ type StreamRequest struct {
 
 func (x *StreamRequest) Reset() {
 	*x = StreamRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5819,7 +6063,7 @@ func (x *StreamRequest) String() string {
 func (*StreamRequest) ProtoMessage() {}
 
 func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5832,7 +6076,7 @@ func (x *StreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
 func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StreamRequest) GetOperations() []*Operation {
@@ -5851,7 +6095,7 @@ type StreamResponse struct {
 
 func (x *StreamResponse) Reset() {
 	*x = StreamResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5863,7 +6107,7 @@ func (x *StreamResponse) String() string {
 func (*StreamResponse) ProtoMessage() {}
 
 func (x *StreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5876,7 +6120,7 @@ func (x *StreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamResponse.ProtoReflect.Descriptor instead.
 func (*StreamResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StreamResponse) GetResults() []*Result {
@@ -5897,7 +6141,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5909,7 +6153,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5922,7 +6166,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Failure) GetCode() int32 {
@@ -5974,7 +6218,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5986,7 +6230,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5999,7 +6243,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ErrorDetail) GetReason() Reason {
@@ -6254,7 +6498,7 @@ type UniqueViolation struct {
 
 func (x *UniqueViolation) Reset() {
 	*x = UniqueViolation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6266,7 +6510,7 @@ func (x *UniqueViolation) String() string {
 func (*UniqueViolation) ProtoMessage() {}
 
 func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6279,7 +6523,7 @@ func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UniqueViolation.ProtoReflect.Descriptor instead.
 func (*UniqueViolation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UniqueViolation) GetIndex() string {
@@ -6307,7 +6551,7 @@ type IndexNotReady struct {
 
 func (x *IndexNotReady) Reset() {
 	*x = IndexNotReady{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6319,7 +6563,7 @@ func (x *IndexNotReady) String() string {
 func (*IndexNotReady) ProtoMessage() {}
 
 func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6332,7 +6576,7 @@ func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexNotReady.ProtoReflect.Descriptor instead.
 func (*IndexNotReady) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *IndexNotReady) GetIndex() string {
@@ -6365,7 +6609,7 @@ type UnknownIndex struct {
 
 func (x *UnknownIndex) Reset() {
 	*x = UnknownIndex{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6377,7 +6621,7 @@ func (x *UnknownIndex) String() string {
 func (*UnknownIndex) ProtoMessage() {}
 
 func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6390,7 +6634,7 @@ func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownIndex.ProtoReflect.Descriptor instead.
 func (*UnknownIndex) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UnknownIndex) GetIndex() string {
@@ -6409,7 +6653,7 @@ type SnapshotExpired struct {
 
 func (x *SnapshotExpired) Reset() {
 	*x = SnapshotExpired{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6421,7 +6665,7 @@ func (x *SnapshotExpired) String() string {
 func (*SnapshotExpired) ProtoMessage() {}
 
 func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6434,7 +6678,7 @@ func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExpired.ProtoReflect.Descriptor instead.
 func (*SnapshotExpired) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SnapshotExpired) GetCoveredUpTo() uint32 {
@@ -6453,7 +6697,7 @@ type BadToken struct {
 
 func (x *BadToken) Reset() {
 	*x = BadToken{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6465,7 +6709,7 @@ func (x *BadToken) String() string {
 func (*BadToken) ProtoMessage() {}
 
 func (x *BadToken) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6478,7 +6722,7 @@ func (x *BadToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadToken.ProtoReflect.Descriptor instead.
 func (*BadToken) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *BadToken) GetWhy() string {
@@ -6499,7 +6743,7 @@ type Compacted struct {
 
 func (x *Compacted) Reset() {
 	*x = Compacted{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6511,7 +6755,7 @@ func (x *Compacted) String() string {
 func (*Compacted) ProtoMessage() {}
 
 func (x *Compacted) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6524,7 +6768,7 @@ func (x *Compacted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compacted.ProtoReflect.Descriptor instead.
 func (*Compacted) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Compacted) GetPartition() uint64 {
@@ -6559,7 +6803,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6571,7 +6815,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6584,7 +6828,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NotLeader) GetPartition() uint64 {
@@ -6618,7 +6862,7 @@ type WrongEpoch struct {
 
 func (x *WrongEpoch) Reset() {
 	*x = WrongEpoch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6630,7 +6874,7 @@ func (x *WrongEpoch) String() string {
 func (*WrongEpoch) ProtoMessage() {}
 
 func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6643,7 +6887,7 @@ func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongEpoch.ProtoReflect.Descriptor instead.
 func (*WrongEpoch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *WrongEpoch) GetPartitions() []*PartitionEntry {
@@ -6671,7 +6915,7 @@ type OverLimit struct {
 
 func (x *OverLimit) Reset() {
 	*x = OverLimit{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +6927,7 @@ func (x *OverLimit) String() string {
 func (*OverLimit) ProtoMessage() {}
 
 func (x *OverLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +6940,7 @@ func (x *OverLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverLimit.ProtoReflect.Descriptor instead.
 func (*OverLimit) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *OverLimit) GetWhat() Limit {
@@ -6730,7 +6974,7 @@ type OutcomeUnknown struct {
 
 func (x *OutcomeUnknown) Reset() {
 	*x = OutcomeUnknown{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +6986,7 @@ func (x *OutcomeUnknown) String() string {
 func (*OutcomeUnknown) ProtoMessage() {}
 
 func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6999,7 @@ func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
 func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *OutcomeUnknown) GetWhy() string {
@@ -6781,7 +7025,7 @@ type UnknownTable struct {
 
 func (x *UnknownTable) Reset() {
 	*x = UnknownTable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6793,7 +7037,7 @@ func (x *UnknownTable) String() string {
 func (*UnknownTable) ProtoMessage() {}
 
 func (x *UnknownTable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6806,7 +7050,7 @@ func (x *UnknownTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownTable.ProtoReflect.Descriptor instead.
 func (*UnknownTable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UnknownTable) GetTable() string {
@@ -6825,7 +7069,7 @@ type BadCursor struct {
 
 func (x *BadCursor) Reset() {
 	*x = BadCursor{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6837,7 +7081,7 @@ func (x *BadCursor) String() string {
 func (*BadCursor) ProtoMessage() {}
 
 func (x *BadCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6850,7 +7094,7 @@ func (x *BadCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadCursor.ProtoReflect.Descriptor instead.
 func (*BadCursor) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *BadCursor) GetWhy() string {
@@ -6869,7 +7113,7 @@ type AlreadyExists struct {
 
 func (x *AlreadyExists) Reset() {
 	*x = AlreadyExists{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
+	mi := &file_trilith_v1_kv_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6881,7 +7125,7 @@ func (x *AlreadyExists) String() string {
 func (*AlreadyExists) ProtoMessage() {}
 
 func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
+	mi := &file_trilith_v1_kv_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6894,7 +7138,7 @@ func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlreadyExists.ProtoReflect.Descriptor instead.
 func (*AlreadyExists) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AlreadyExists) GetWhat() string {
@@ -6914,7 +7158,7 @@ type WrongCluster struct {
 
 func (x *WrongCluster) Reset() {
 	*x = WrongCluster{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
+	mi := &file_trilith_v1_kv_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6926,7 +7170,7 @@ func (x *WrongCluster) String() string {
 func (*WrongCluster) ProtoMessage() {}
 
 func (x *WrongCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
+	mi := &file_trilith_v1_kv_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6939,7 +7183,7 @@ func (x *WrongCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongCluster.ProtoReflect.Descriptor instead.
 func (*WrongCluster) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *WrongCluster) GetExpected() []byte {
@@ -6967,7 +7211,7 @@ type ReplicaEntry struct {
 
 func (x *ReplicaEntry) Reset() {
 	*x = ReplicaEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
+	mi := &file_trilith_v1_kv_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6979,7 +7223,7 @@ func (x *ReplicaEntry) String() string {
 func (*ReplicaEntry) ProtoMessage() {}
 
 func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
+	mi := &file_trilith_v1_kv_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6992,7 +7236,7 @@ func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaEntry.ProtoReflect.Descriptor instead.
 func (*ReplicaEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ReplicaEntry) GetReplica() uint64 {
@@ -7031,7 +7275,7 @@ type PartitionEntry struct {
 
 func (x *PartitionEntry) Reset() {
 	*x = PartitionEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[76]
+	mi := &file_trilith_v1_kv_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7043,7 +7287,7 @@ func (x *PartitionEntry) String() string {
 func (*PartitionEntry) ProtoMessage() {}
 
 func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[76]
+	mi := &file_trilith_v1_kv_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7056,7 +7300,7 @@ func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionEntry.ProtoReflect.Descriptor instead.
 func (*PartitionEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{76}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PartitionEntry) GetPartition() uint64 {
@@ -7201,7 +7445,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x06absent\x18\x01 \x01(\bH\x00R\x06absent\x12\x18\n" +
 	"\x06exists\x18\x02 \x01(\bH\x00R\x06exists\x12\x1a\n" +
 	"\aversion\x18\x03 \x01(\x04H\x00R\aversionB\x04\n" +
-	"\x02is\"\xf2\x01\n" +
+	"\x02is\"\x96\x02\n" +
 	"\n" +
 	"PutRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
@@ -7210,7 +7454,8 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\tcondition\x18\x04 \x01(\v2\x15.trilith.v1.ConditionR\tcondition\x12\x15\n" +
 	"\x06ttl_ms\x18\x05 \x01(\x04R\x05ttlMs\x121\n" +
 	"\acontent\x18\x06 \x01(\x0e2\x17.trilith.v1.ContentKindR\acontent\x12'\n" +
-	"\x05retry\x18\a \x01(\v2\x11.trilith.v1.RetryR\x05retry\"A\n" +
+	"\x05retry\x18\a \x01(\v2\x11.trilith.v1.RetryR\x05retry\x12\"\n" +
+	"\rexpires_at_ms\x18\b \x01(\x04R\vexpiresAtMs\"A\n" +
 	"\vPutResponse\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\bR\aapplied\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"\x95\x01\n" +
@@ -7329,7 +7574,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x15.trilith.v1.ReplyPairR\x05pairs\"Y\n" +
 	"\tReplyPair\x12#\n" +
 	"\x03key\x18\x01 \x01(\v2\x11.trilith.v1.ReplyR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.trilith.v1.ReplyR\x05value\"\xaf\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.trilith.v1.ReplyR\x05value\"\xfb\x03\n" +
 	"\x0eExecuteRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x123\n" +
 	"\bcommands\x18\x02 \x03(\v2\x17.trilith.v1.CommandLineR\bcommands\x12\x16\n" +
@@ -7343,7 +7588,10 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\bblock_ms\x18\t \x01(\x04R\ablockMs\x12(\n" +
 	"\x10blocked_since_ms\x18\n" +
 	" \x01(\x04R\x0eblockedSinceMs\x12@\n" +
-	"\venvironment\x18\v \x01(\v2\x1e.trilith.v1.ExecuteEnvironmentR\venvironment\"#\n" +
+	"\venvironment\x18\v \x01(\v2\x1e.trilith.v1.ExecuteEnvironmentR\venvironment\x12\x1f\n" +
+	"\vhas_blocked\x18\f \x01(\bR\n" +
+	"hasBlocked\x12)\n" +
+	"\x10reports_accesses\x18\r \x01(\bR\x0freportsAccesses\"#\n" +
 	"\vCommandLine\x12\x14\n" +
 	"\x05words\x18\x01 \x03(\fR\x05words\"T\n" +
 	"\n" +
@@ -7365,13 +7613,28 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\breadable\x18\v \x03(\fR\breadable\x12\x1a\n" +
 	"\bwritable\x18\f \x03(\fR\bwritable\x12\x1f\n" +
 	"\bdatabase\x18\r \x01(\x04H\x00R\bdatabase\x88\x01\x01B\v\n" +
-	"\t_database\"\xc8\x01\n" +
+	"\t_database\"\xf2\x02\n" +
 	"\x0fExecuteResponse\x12\x18\n" +
 	"\areplies\x18\x01 \x03(\fR\areplies\x12\x18\n" +
 	"\aaborted\x18\x02 \x01(\fR\aaborted\x121\n" +
 	"\ablocked\x18\x03 \x01(\v2\x17.trilith.v1.CommandLineR\ablocked\x120\n" +
-	"\awatched\x18\x04 \x03(\v2\x16.trilith.v1.WatchedKeyR\awatched\x12\x1c\n" +
-	"\tpublished\x18\x05 \x03(\fR\tpublished\"\x86\x04\n" +
+	"\awatched\x18\x04 \x03(\v2\x16.trilith.v1.WatchedKeyR\awatched\x12>\n" +
+	"\flast_message\x18\x05 \x01(\v2\x1b.trilith.v1.MessagePositionR\vlastMessage\x121\n" +
+	"\baccesses\x18\x06 \x03(\v2\x15.trilith.v1.KeyAccessR\baccesses\x12\x12\n" +
+	"\x04hits\x18\a \x01(\rR\x04hits\x12\x16\n" +
+	"\x06misses\x18\b \x01(\rR\x06misses\x12'\n" +
+	"\x0fslowest_command\x18\t \x01(\rR\x0eslowestCommand\"E\n" +
+	"\x0fMessagePosition\x12\x16\n" +
+	"\x06bucket\x18\x01 \x01(\rR\x06bucket\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"_\n" +
+	"\x0eChannelMessage\x12\x18\n" +
+	"\achannel\x18\x01 \x01(\fR\achannel\x12\x18\n" +
+	"\apayload\x18\x02 \x01(\fR\apayload\x12\x19\n" +
+	"\bis_shard\x18\x03 \x01(\bR\aisShard\"T\n" +
+	"\tKeyAccess\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x19\n" +
+	"\bis_write\x18\x03 \x01(\bR\aisWrite\"\x86\x04\n" +
 	"\tOperation\x12*\n" +
 	"\x03get\x18\x01 \x01(\v2\x16.trilith.v1.GetRequestH\x00R\x03get\x12*\n" +
 	"\x03put\x18\x02 \x01(\v2\x16.trilith.v1.PutRequestH\x00R\x03put\x123\n" +
@@ -7520,7 +7783,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\fR\x05token\x12\x14\n" +
 	"\x05added\x18\x03 \x03(\x04R\x05added\x12\x1d\n" +
 	"\n" +
-	"items_sent\x18\x04 \x01(\bR\titemsSent\"\x82\x03\n" +
+	"items_sent\x18\x04 \x01(\bR\titemsSent\"\xf1\x03\n" +
 	"\x05Event\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.trilith.v1.Event.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12$\n" +
@@ -7533,7 +7796,9 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"first_slot\x18\t \x01(\rR\tfirstSlot\x12\x1b\n" +
 	"\tlast_slot\x18\n" +
-	" \x01(\rR\blastSlot\"<\n" +
+	" \x01(\rR\blastSlot\x12&\n" +
+	"\fredis_events\x18\v \x01(\tH\x00R\vredisEvents\x88\x01\x01\x124\n" +
+	"\amessage\x18\f \x01(\v2\x1a.trilith.v1.ChannelMessageR\amessage\"<\n" +
 	"\x04Kind\x12\a\n" +
 	"\x03PUT\x10\x00\x12\n" +
 	"\n" +
@@ -7541,7 +7806,8 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"\x06EXPIRE\x10\x02\x12\t\n" +
 	"\x05CLEAR\x10\x03\x12\b\n" +
-	"\x04ITEM\x10\x04\"F\n" +
+	"\x04ITEM\x10\x04B\x0f\n" +
+	"\r_redis_events\"F\n" +
 	"\rStreamRequest\x125\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x15.trilith.v1.OperationR\n" +
@@ -7775,7 +8041,7 @@ func file_trilith_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_trilith_v1_kv_proto_goTypes = []any{
 	(Transactions)(0),             // 0: trilith.v1.Transactions
 	(IndexType)(0),                // 1: trilith.v1.IndexType
@@ -7824,46 +8090,49 @@ var file_trilith_v1_kv_proto_goTypes = []any{
 	(*WatchedKey)(nil),            // 44: trilith.v1.WatchedKey
 	(*ExecuteEnvironment)(nil),    // 45: trilith.v1.ExecuteEnvironment
 	(*ExecuteResponse)(nil),       // 46: trilith.v1.ExecuteResponse
-	(*Operation)(nil),             // 47: trilith.v1.Operation
-	(*Result)(nil),                // 48: trilith.v1.Result
-	(*BatchRequest)(nil),          // 49: trilith.v1.BatchRequest
-	(*BatchResponse)(nil),         // 50: trilith.v1.BatchResponse
-	(*Compare)(nil),               // 51: trilith.v1.Compare
-	(*TxnRequest)(nil),            // 52: trilith.v1.TxnRequest
-	(*TxnResponse)(nil),           // 53: trilith.v1.TxnResponse
-	(*ScanRequest)(nil),           // 54: trilith.v1.ScanRequest
-	(*ScanResponse)(nil),          // 55: trilith.v1.ScanResponse
-	(*QueryRequest)(nil),          // 56: trilith.v1.QueryRequest
-	(*IndexValues)(nil),           // 57: trilith.v1.IndexValues
-	(*IndexRange)(nil),            // 58: trilith.v1.IndexRange
-	(*QueryResponse)(nil),         // 59: trilith.v1.QueryResponse
-	(*QueryPlan)(nil),             // 60: trilith.v1.QueryPlan
-	(*WatchRequest)(nil),          // 61: trilith.v1.WatchRequest
-	(*BeginWatch)(nil),            // 62: trilith.v1.BeginWatch
-	(*Interest)(nil),              // 63: trilith.v1.Interest
-	(*KeyRange)(nil),              // 64: trilith.v1.KeyRange
-	(*WatchResponse)(nil),         // 65: trilith.v1.WatchResponse
-	(*Event)(nil),                 // 66: trilith.v1.Event
-	(*StreamRequest)(nil),         // 67: trilith.v1.StreamRequest
-	(*StreamResponse)(nil),        // 68: trilith.v1.StreamResponse
-	(*Failure)(nil),               // 69: trilith.v1.Failure
-	(*ErrorDetail)(nil),           // 70: trilith.v1.ErrorDetail
-	(*UniqueViolation)(nil),       // 71: trilith.v1.UniqueViolation
-	(*IndexNotReady)(nil),         // 72: trilith.v1.IndexNotReady
-	(*UnknownIndex)(nil),          // 73: trilith.v1.UnknownIndex
-	(*SnapshotExpired)(nil),       // 74: trilith.v1.SnapshotExpired
-	(*BadToken)(nil),              // 75: trilith.v1.BadToken
-	(*Compacted)(nil),             // 76: trilith.v1.Compacted
-	(*NotLeader)(nil),             // 77: trilith.v1.NotLeader
-	(*WrongEpoch)(nil),            // 78: trilith.v1.WrongEpoch
-	(*OverLimit)(nil),             // 79: trilith.v1.OverLimit
-	(*OutcomeUnknown)(nil),        // 80: trilith.v1.OutcomeUnknown
-	(*UnknownTable)(nil),          // 81: trilith.v1.UnknownTable
-	(*BadCursor)(nil),             // 82: trilith.v1.BadCursor
-	(*AlreadyExists)(nil),         // 83: trilith.v1.AlreadyExists
-	(*WrongCluster)(nil),          // 84: trilith.v1.WrongCluster
-	(*ReplicaEntry)(nil),          // 85: trilith.v1.ReplicaEntry
-	(*PartitionEntry)(nil),        // 86: trilith.v1.PartitionEntry
+	(*MessagePosition)(nil),       // 47: trilith.v1.MessagePosition
+	(*ChannelMessage)(nil),        // 48: trilith.v1.ChannelMessage
+	(*KeyAccess)(nil),             // 49: trilith.v1.KeyAccess
+	(*Operation)(nil),             // 50: trilith.v1.Operation
+	(*Result)(nil),                // 51: trilith.v1.Result
+	(*BatchRequest)(nil),          // 52: trilith.v1.BatchRequest
+	(*BatchResponse)(nil),         // 53: trilith.v1.BatchResponse
+	(*Compare)(nil),               // 54: trilith.v1.Compare
+	(*TxnRequest)(nil),            // 55: trilith.v1.TxnRequest
+	(*TxnResponse)(nil),           // 56: trilith.v1.TxnResponse
+	(*ScanRequest)(nil),           // 57: trilith.v1.ScanRequest
+	(*ScanResponse)(nil),          // 58: trilith.v1.ScanResponse
+	(*QueryRequest)(nil),          // 59: trilith.v1.QueryRequest
+	(*IndexValues)(nil),           // 60: trilith.v1.IndexValues
+	(*IndexRange)(nil),            // 61: trilith.v1.IndexRange
+	(*QueryResponse)(nil),         // 62: trilith.v1.QueryResponse
+	(*QueryPlan)(nil),             // 63: trilith.v1.QueryPlan
+	(*WatchRequest)(nil),          // 64: trilith.v1.WatchRequest
+	(*BeginWatch)(nil),            // 65: trilith.v1.BeginWatch
+	(*Interest)(nil),              // 66: trilith.v1.Interest
+	(*KeyRange)(nil),              // 67: trilith.v1.KeyRange
+	(*WatchResponse)(nil),         // 68: trilith.v1.WatchResponse
+	(*Event)(nil),                 // 69: trilith.v1.Event
+	(*StreamRequest)(nil),         // 70: trilith.v1.StreamRequest
+	(*StreamResponse)(nil),        // 71: trilith.v1.StreamResponse
+	(*Failure)(nil),               // 72: trilith.v1.Failure
+	(*ErrorDetail)(nil),           // 73: trilith.v1.ErrorDetail
+	(*UniqueViolation)(nil),       // 74: trilith.v1.UniqueViolation
+	(*IndexNotReady)(nil),         // 75: trilith.v1.IndexNotReady
+	(*UnknownIndex)(nil),          // 76: trilith.v1.UnknownIndex
+	(*SnapshotExpired)(nil),       // 77: trilith.v1.SnapshotExpired
+	(*BadToken)(nil),              // 78: trilith.v1.BadToken
+	(*Compacted)(nil),             // 79: trilith.v1.Compacted
+	(*NotLeader)(nil),             // 80: trilith.v1.NotLeader
+	(*WrongEpoch)(nil),            // 81: trilith.v1.WrongEpoch
+	(*OverLimit)(nil),             // 82: trilith.v1.OverLimit
+	(*OutcomeUnknown)(nil),        // 83: trilith.v1.OutcomeUnknown
+	(*UnknownTable)(nil),          // 84: trilith.v1.UnknownTable
+	(*BadCursor)(nil),             // 85: trilith.v1.BadCursor
+	(*AlreadyExists)(nil),         // 86: trilith.v1.AlreadyExists
+	(*WrongCluster)(nil),          // 87: trilith.v1.WrongCluster
+	(*ReplicaEntry)(nil),          // 88: trilith.v1.ReplicaEntry
+	(*PartitionEntry)(nil),        // 89: trilith.v1.PartitionEntry
 }
 var file_trilith_v1_kv_proto_depIdxs = []int32{
 	14,  // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
@@ -7909,76 +8178,79 @@ var file_trilith_v1_kv_proto_depIdxs = []int32{
 	45,  // 40: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
 	43,  // 41: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
 	44,  // 42: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
-	16,  // 43: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
-	20,  // 44: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
-	22,  // 45: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
-	24,  // 46: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
-	49,  // 47: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
-	52,  // 48: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
-	27,  // 49: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
-	32,  // 50: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
-	34,  // 51: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
-	42,  // 52: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
-	17,  // 53: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
-	21,  // 54: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
-	23,  // 55: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
-	25,  // 56: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
-	50,  // 57: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
-	53,  // 58: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
-	69,  // 59: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
-	31,  // 60: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
-	33,  // 61: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
-	35,  // 62: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
-	46,  // 63: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
-	47,  // 64: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
-	18,  // 65: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
-	48,  // 66: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
-	51,  // 67: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
-	47,  // 68: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
-	47,  // 69: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
-	18,  // 70: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
-	48,  // 71: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
-	15,  // 72: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
-	57,  // 73: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
-	58,  // 74: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
-	15,  // 75: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
-	60,  // 76: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
-	13,  // 77: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
-	62,  // 78: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
-	63,  // 79: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
-	63,  // 80: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
-	64,  // 81: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
-	66,  // 82: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
-	9,   // 83: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
-	15,  // 84: trilith.v1.Event.item:type_name -> trilith.v1.Item
-	15,  // 85: trilith.v1.Event.before:type_name -> trilith.v1.Item
-	47,  // 86: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
-	48,  // 87: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
-	70,  // 88: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	3,   // 89: trilith.v1.ErrorDetail.reason:type_name -> trilith.v1.Reason
-	77,  // 90: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	78,  // 91: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	79,  // 92: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	80,  // 93: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	81,  // 94: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	82,  // 95: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	83,  // 96: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	84,  // 97: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	76,  // 98: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	75,  // 99: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	71,  // 100: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	72,  // 101: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	73,  // 102: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	74,  // 103: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	86,  // 104: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	4,   // 105: trilith.v1.OverLimit.what:type_name -> trilith.v1.Limit
-	5,   // 106: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	85,  // 107: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	108, // [108:108] is the sub-list for method output_type
-	108, // [108:108] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	47,  // 43: trilith.v1.ExecuteResponse.last_message:type_name -> trilith.v1.MessagePosition
+	49,  // 44: trilith.v1.ExecuteResponse.accesses:type_name -> trilith.v1.KeyAccess
+	16,  // 45: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
+	20,  // 46: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
+	22,  // 47: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
+	24,  // 48: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
+	52,  // 49: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
+	55,  // 50: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
+	27,  // 51: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
+	32,  // 52: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
+	34,  // 53: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
+	42,  // 54: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
+	17,  // 55: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
+	21,  // 56: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
+	23,  // 57: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
+	25,  // 58: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
+	53,  // 59: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
+	56,  // 60: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
+	72,  // 61: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
+	31,  // 62: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
+	33,  // 63: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
+	35,  // 64: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
+	46,  // 65: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
+	50,  // 66: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
+	18,  // 67: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
+	51,  // 68: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
+	54,  // 69: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
+	50,  // 70: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
+	50,  // 71: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
+	18,  // 72: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
+	51,  // 73: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
+	15,  // 74: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
+	60,  // 75: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
+	61,  // 76: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
+	15,  // 77: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
+	63,  // 78: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
+	13,  // 79: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
+	65,  // 80: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
+	66,  // 81: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
+	66,  // 82: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
+	67,  // 83: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
+	69,  // 84: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
+	9,   // 85: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
+	15,  // 86: trilith.v1.Event.item:type_name -> trilith.v1.Item
+	15,  // 87: trilith.v1.Event.before:type_name -> trilith.v1.Item
+	48,  // 88: trilith.v1.Event.message:type_name -> trilith.v1.ChannelMessage
+	50,  // 89: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
+	51,  // 90: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
+	73,  // 91: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
+	3,   // 92: trilith.v1.ErrorDetail.reason:type_name -> trilith.v1.Reason
+	80,  // 93: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
+	81,  // 94: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
+	82,  // 95: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
+	83,  // 96: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
+	84,  // 97: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
+	85,  // 98: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
+	86,  // 99: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
+	87,  // 100: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
+	79,  // 101: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
+	78,  // 102: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
+	74,  // 103: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
+	75,  // 104: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
+	76,  // 105: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
+	77,  // 106: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
+	89,  // 107: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
+	4,   // 108: trilith.v1.OverLimit.what:type_name -> trilith.v1.Limit
+	5,   // 109: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
+	88,  // 110: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
+	111, // [111:111] is the sub-list for method output_type
+	111, // [111:111] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_kv_proto_init() }
@@ -8021,7 +8293,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*Reply_Error)(nil),
 	}
 	file_trilith_v1_kv_proto_msgTypes[35].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[37].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[40].OneofWrappers = []any{
 		(*Operation_Get)(nil),
 		(*Operation_Put)(nil),
 		(*Operation_Delete)(nil),
@@ -8033,7 +8305,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*Operation_Clear)(nil),
 		(*Operation_Execute)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[38].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[41].OneofWrappers = []any{
 		(*Result_Get)(nil),
 		(*Result_Put)(nil),
 		(*Result_Delete)(nil),
@@ -8046,7 +8318,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*Result_Clear)(nil),
 		(*Result_Execute)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[41].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[44].OneofWrappers = []any{
 		(*Compare_Absent)(nil),
 		(*Compare_Exists)(nil),
 		(*Compare_VersionEquals)(nil),
@@ -8054,25 +8326,26 @@ func file_trilith_v1_kv_proto_init() {
 		(*Compare_ValueEquals)(nil),
 		(*Compare_Matches)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[46].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[49].OneofWrappers = []any{
 		(*QueryRequest_Equals)(nil),
 		(*QueryRequest_In)(nil),
 		(*QueryRequest_Prefix)(nil),
 		(*QueryRequest_Range)(nil),
 		(*QueryRequest_Missing)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[48].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[51].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[51].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[54].OneofWrappers = []any{
 		(*WatchRequest_Begin)(nil),
 		(*WatchRequest_Add)(nil),
 		(*WatchRequest_Remove)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[53].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[56].OneofWrappers = []any{
 		(*Interest_Key)(nil),
 		(*Interest_Prefix)(nil),
 		(*Interest_Range)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[60].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[59].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[63].OneofWrappers = []any{
 		(*ErrorDetail_NotLeader)(nil),
 		(*ErrorDetail_WrongEpoch)(nil),
 		(*ErrorDetail_OverLimit)(nil),
@@ -8088,14 +8361,14 @@ func file_trilith_v1_kv_proto_init() {
 		(*ErrorDetail_UnknownIndex)(nil),
 		(*ErrorDetail_SnapshotExpired)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[64].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   77,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

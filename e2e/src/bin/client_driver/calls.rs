@@ -317,7 +317,12 @@ impl Put {
             Some(Content::Text) => ContentKind::Text,
             Some(Content::Json) => ContentKind::Json,
         };
-        PutOptions { ttl: duration(self.ttl_ms), condition: self.r#if.map(Into::into), content }
+        PutOptions {
+            ttl: duration(self.ttl_ms),
+            condition: self.r#if.map(Into::into),
+            content,
+            ..PutOptions::default()
+        }
     }
 }
 

@@ -70,7 +70,8 @@ pub(super) fn remove_range(context: &mut Context<'_>, words: &[Bytes], by: By) -
     let (mut set, ranks) = open_range(context, words, by)?;
     let count = ranks.end - ranks.start;
     if count > 0 && count == set.len() {
-        context.store.set(word(words, 1), None)?;
+        context.store.notify(word(words, 1), context.name);
+        context.set_as("del", word(words, 1), None)?;
     } else {
         set.drain(context, ranks, End::Min)?;
         set.save(context)?;

@@ -105,7 +105,12 @@ impl SortedSet {
 
     /// Saves the sorted set if it has changed.
     pub fn save(self, context: &mut Context<'_>) -> Result<()> {
-        if self.is_changed { self.collection.save(context) } else { Ok(()) }
+        self.save_as(context.name, context)
+    }
+
+    /// The same with another keyspace event than the name of the command.
+    pub fn save_as(self, event: &str, context: &mut Context<'_>) -> Result<()> {
+        if self.is_changed { self.collection.save_as(event, context) } else { Ok(()) }
     }
 }
 

@@ -177,6 +177,9 @@ impl Stream {
 
     /// Records that a consumer is seen now. This creates it if it is new.
     pub fn touch_consumer(&mut self, context: &mut Context<'_>, group: &Group, name: &[u8]) -> Result<()> {
+        if !self.has_consumer(context, group, name)? {
+            context.store.notify(&self.key, "xgroup-createconsumer");
+        }
         let now_ms = context.store.now_ms();
         self.set_consumer(context, group, name, now_ms)
     }

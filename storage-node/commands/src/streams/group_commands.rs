@@ -56,7 +56,8 @@ pub(super) fn xgroup(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply
         (b"createconsumer", Some(group)) => {
             let is_new = !stream.has_consumer(context, &group, argument)?;
             if is_new {
-                stream.touch_consumer(context, &group, argument)?;
+                let now_ms = context.store.now_ms();
+                stream.set_consumer(context, &group, argument, now_ms)?;
             }
             Reply::Integer(is_new.into())
         }
@@ -66,7 +67,7 @@ pub(super) fn xgroup(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply
         },
         _ => return Err(subcommand_syntax_error(words)),
     };
-    stream.save(context)?;
+    stream.save_as(&format!("xgroup-{}", subcommand.to_ascii_lowercase().escape_ascii()), context)?;
     Ok(reply)
 }
 

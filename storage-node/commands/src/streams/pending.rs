@@ -41,7 +41,7 @@ pub(super) fn xack(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> 
             count += i64::from(stream.remove_pending(context, &group, id)?);
         }
     }
-    stream.save(context)?;
+    stream.save_as("", context)?;
     Ok(Reply::Integer(count))
 }
 
@@ -123,7 +123,7 @@ pub(super) fn xclaim(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply
             replies.push(reply);
         }
     }
-    stream.save(context)?;
+    stream.save_as("", context)?;
     Ok(Reply::Array(replies))
 }
 
@@ -164,7 +164,7 @@ pub(super) fn xautoclaim(context: &mut Context<'_>, words: &[Bytes]) -> Result<R
             Outcome::Skipped => {}
         }
     };
-    stream.save(context)?;
+    stream.save_as("", context)?;
     Ok(Reply::Array(vec![cursor.reply(), Reply::Array(claimed), Reply::Array(deleted)]))
 }
 

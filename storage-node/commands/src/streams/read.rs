@@ -9,7 +9,8 @@ use super::id::Id;
 use super::stream::{Stream, entry_reply};
 use super::{entries_reply, text, zero_as_unlimited, zero_if_negative};
 use crate::arguments::{integer, is, parse_integer, rest};
-use crate::{Context, Error, Reply, Result};
+use crate::collection::Collection;
+use crate::{Context, Error, Kind, Reply, Result};
 
 /// The arguments of both commands.
 #[derive(Debug, Default)]
@@ -35,7 +36,8 @@ pub(super) fn xread(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply>
     let Arguments { count, timeout, keys, ids, .. } = Arguments::parse(words, false)?;
     let (mut replies, mut resolved_ids) = (Vec::new(), Vec::new());
     for (key, id) in keys.iter().zip(ids) {
-        let mut stream = Stream::open(context, key)?;
+        let collection = Collection::open_awaited(context, key, Kind::Stream)?;
+        let mut stream = Stream::of_collection(context, key, collection)?;
         let after = match &id[..] {
             b"$" => stream.last_id,
             b">" => {
@@ -83,7 +85,7 @@ pub(super) fn xreadgroup(context: &mut Context<'_>, words: &[Bytes]) -> Result<R
         if !entries.is_empty() || !stream.has_consumer(context, &group, consumer)? {
             stream.touch_consumer(context, &group, consumer)?;
         }
-        stream.save(context)?;
+        stream.save_as("", context)?;
         replies.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
     }
     if replies.is_empty() {

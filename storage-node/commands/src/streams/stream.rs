@@ -25,7 +25,7 @@ pub(super) struct Stream {
     pub max_deleted_id: Id,
     /// The number of entries that were ever added.
     pub entries_added: u64,
-    key: Bytes,
+    pub key: Bytes,
     collection: Collection,
     /// Whether a tree or the expiry time has changed.
     pub is_changed: bool,
@@ -126,15 +126,15 @@ impl Stream {
         decoded.ok_or_else(|| context.store.damaged(&self.key))
     }
 
-    /// Saves the stream if it has changed.
-    pub fn save(mut self, context: &mut Context<'_>) -> Result<()> {
+    /// Saves the stream if it has changed, with these keyspace events.
+    pub fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
         let (last_id, max_deleted_id) = (self.last_id.0.to_be_bytes(), self.max_deleted_id.0.to_be_bytes());
         let metadata = [&last_id[..], &max_deleted_id, &self.entries_added.to_be_bytes()].concat();
         if !self.is_changed && (!self.exists() || metadata == self.collection.metadata) {
             return Ok(());
         }
         self.collection.metadata = metadata.into();
-        self.collection.save(context)
+        self.collection.save_as(events, context)
     }
 }
 

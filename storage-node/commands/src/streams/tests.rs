@@ -12,7 +12,7 @@ fn with_entries(count: u128) -> MemoryStore {
         (&mut Context::new(&mut store, MemoryStore::environment(None), 0), words_of("f v"));
     let mut stream = Stream::open(context, &"s".into()).unwrap();
     (1..=count).for_each(|ms| stream.append(context, Id(ms << 64), &fields).unwrap());
-    stream.save(context).unwrap();
+    stream.save_as("", context).unwrap();
     store
 }
 

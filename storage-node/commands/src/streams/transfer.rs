@@ -17,40 +17,46 @@ use super::id::Id;
 use super::stream::{self, Stream};
 use crate::arguments::{integer, non_negative};
 use crate::collection::{Collection, take_block};
-use crate::{Context, Error, Reply, Result};
+use crate::rdb::Element;
+use crate::{Context, Error, Result};
 
 /// The last tree is an index, which an import builds again.
 pub(crate) const EXPORTED_TREES: u8 = 4;
 
 /// The words for an entry of a tree. `None`: it is damaged.
-pub(crate) fn export_element(tree: u8, mut key: Bytes, mut value: Bytes) -> Option<Vec<Reply>> {
+pub(crate) fn export_element(tree: u8, mut key: Bytes, mut value: Bytes) -> Option<Element> {
     Some(match usize::from(tree) {
         group::GROUPS => {
             let group = Group::decode(&key, value)?;
-            let read = group.entries_read.map_or(Reply::bulk("-1"), decimal);
-            vec![Reply::bulk("group"), Reply::Bulk(key), group.last_delivered_id.reply(), read]
+            let read = group.entries_read.map_or(Bytes::from("-1"), decimal);
+            vec![Bytes::from("group"), key, group.last_delivered_id.to_string().into(), read]
         }
         group::CONSUMERS => {
             let (group, seen_at_ms) = (group::take_name(&mut key)?, value.try_get_u64().ok()?);
-            vec![Reply::bulk("consumer"), Reply::Bulk(group), Reply::Bulk(key), decimal(seen_at_ms)]
+            vec![Bytes::from("consumer"), group, key, decimal(seen_at_ms)]
         }
         group::PENDING => {
             let entry = PendingEntry::decode(Id::of_key(&key), value)?;
-            let (group, consumer) = (Reply::Bulk(group::take_name(&mut key)?), Reply::Bulk(entry.consumer));
+            let group = group::take_name(&mut key)?;
             let (time, count) = (decimal(entry.delivered_at_ms), decimal(entry.delivery_count));
-            vec![Reply::bulk("pending"), group, entry.id.reply(), consumer, time, count]
+            vec![Bytes::from("pending"), group, entry.id.to_string().into(), entry.consumer, time, count]
         }
         _ => {
-            let fields = std::iter::from_fn(|| take_block(&mut value)).map(Reply::Bulk);
-            [Reply::bulk("entry"), Id::of_key(&key).reply()].into_iter().chain(fields).collect()
+            let fields = std::iter::from_fn(|| take_block(&mut value));
+            [Bytes::from("entry"), Id::of_key(&key).to_string().into()].into_iter().chain(fields).collect()
         }
     })
 }
 
 /// The element `ids`. `None`: the stream is damaged.
-pub(crate) fn export_ids(collection: &Collection) -> Option<Reply> {
+pub(crate) fn export_ids(collection: &Collection) -> Option<Element> {
     let (last_id, max_deleted_id, added) = stream::decode_metadata(&collection.metadata)?;
-    Some(Reply::Array(vec![Reply::bulk("ids"), last_id.reply(), max_deleted_id.reply(), decimal(added)]))
+    Some(vec![
+        Bytes::from("ids"),
+        last_id.to_string().into(),
+        max_deleted_id.to_string().into(),
+        decimal(added),
+    ])
 }
 
 /// Adds elements to a stream, and saves it.
@@ -65,7 +71,7 @@ pub(crate) fn import(
     for element in elements {
         import_element(context, &mut stream, element)?;
     }
-    stream.save(context)
+    stream.save_as("restore", context)
 }
 
 fn import_element(context: &mut Context<'_>, stream: &mut Stream, element: &[Bytes]) -> Result<()> {
@@ -107,6 +113,6 @@ fn import_element(context: &mut Context<'_>, stream: &mut Stream, element: &[Byt
 }
 
 /// A count or time as a word. Replies show at most the highest signed integer, and so does this.
-fn decimal(number: u64) -> Reply {
-    Reply::bulk(i64::try_from(number).unwrap_or(i64::MAX).to_string())
+fn decimal(number: u64) -> Bytes {
+    Bytes::from(i64::try_from(number).unwrap_or(i64::MAX).to_string())
 }

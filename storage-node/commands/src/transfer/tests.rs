@@ -110,7 +110,7 @@ fn copy(store: &mut MemoryStore, from: &'static str, to: &'static str) -> u64 {
     let (mut cursor, mut part) = (Bytes::new(), 0);
     loop {
         let reply = array(run(store, &["EXPORTPART".into(), from.into(), cursor]));
-        let [kind, _, next, elements] = <[Reply; 4]>::try_from(reply).unwrap();
+        let [kind, _, next, elements, _] = <[Reply; 5]>::try_from(reply).unwrap();
         cursor = bulk(next);
         let mut words: Vec<Bytes> =
             vec!["IMPORTPART".into(), to.into(), bulk(kind), "7".into(), part.to_string().into()];

@@ -14,6 +14,8 @@ type Operation = Schemas['SlowOperation'];
 
 /** The key; empty if the user may not read it. */
 const nameOf = (operation: Operation) => (operation.key == null && operation.key64 == null ? '' : formatKey(keyOf(operation)));
+const commandOf = ({ command, operation }: Operation) => command?.toUpperCase() ?? operation;
+const clientOf = ({ user, clientName, clientAddress }: Operation) => [user, clientName, clientAddress].filter(Boolean).join(' ');
 /** The node that led the partition; null if several partitions were involved. */
 const leaderOf = ({ node, forwardedTo, attempts }: Operation) => (attempts == null ? null : (forwardedTo ?? node));
 
@@ -21,8 +23,17 @@ const COLUMNS: Column<Operation>[] = [
   { name: 'Time', value: ({ time }) => time, cell: (operation) => clock(operation.time) },
   { name: 'Took', kind: 'number', value: ({ seconds }) => seconds, cell: ({ seconds }) => <strong>{time(seconds)}</strong> },
   { name: 'Table', value: ({ table }) => table, cell: ({ table }) => <Link href={tablePath(table)}>{table}</Link> },
-  { name: 'Operation', value: ({ operation }) => operation, cell: ({ operation }) => operation },
+  {
+    name: 'Operation',
+    value: commandOf,
+    cell: (operation) => (
+      <>
+        {commandOf(operation)} {operation.script && <code title={operation.script}>{operation.script.slice(0, 8)}</code>}
+      </>
+    ),
+  },
   { name: 'Key', value: nameOf, cell: (operation) => <code title={nameOf(operation)}>{shorten(nameOf(operation), 40) || '–'}</code> },
+  { name: 'Client', value: clientOf, cell: (operation) => <span title={clientOf(operation)}>{shorten(clientOf(operation), 40) || '–'}</span> },
   // The rest of the time, the leader processed the operation.
   {
     name: 'Waited for a leader',

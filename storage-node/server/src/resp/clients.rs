@@ -1,8 +1,7 @@
 //! The registry of Redis connections, for the CLIENT command.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use proto::v1::{ListClientsRequest, ListClientsResponse};
 use storage_node::node::Node;
+use storage_node::router::ClientPresence;
 use storage_node::seams::{clock, runtime};
 use storage_node::security::access::Action;
 use tokio::time::Instant;
@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::RespServer;
 use super::errors::CommandError;
+use super::subscriptions::queue::{MessageQueue, Push};
+use super::tracking::Invalidation;
 
 /// CLIENT LIST omits the newest connections of a node once its lines have this size.
 const MAX_LIST_BYTES: usize = 4 << 20;
@@ -32,8 +34,6 @@ pub struct Clients {
     /// too.
     first_id: u64,
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
-    /// The number of commands received since the node started.
-    pub commands: AtomicU64,
 }
 
 /// One connection.
@@ -41,8 +41,8 @@ pub struct Clients {
 pub struct Client {
     /// The connection id.
     pub id: u64,
-    /// The client's address.
-    pub peer_address: String,
+    /// The client's address and name.
+    pub presence: ClientPresence,
     /// The listen address.
     pub local_address: String,
     connected_at: Instant,
@@ -57,8 +57,6 @@ pub struct Client {
 pub struct ClientState {
     /// The authenticated user. Empty: there is none.
     pub user: String,
-    /// The name set by CLIENT SETNAME or HELLO.
-    pub name: String,
     /// The client library, as reported by the client.
     pub library: String,
     pub library_version: String,
@@ -78,6 +76,10 @@ pub struct ClientState {
     pub subscriptions: [usize; 3],
     /// The protocol version: 2 or 3.
     pub version: u8,
+    /// The messages of its subscriptions. Other connections may redirect their invalidations to it.
+    pub queue: Weak<MessageQueue>,
+    /// With CLIENT TRACKING, the id of the connection that gets the invalidations; 0: this one.
+    pub redirect: Option<u64>,
 }
 
 /// A registered connection. It is removed from the registry on drop.
@@ -92,7 +94,7 @@ impl Default for Clients {
     fn default() -> Self {
         // JavaScript and Lua have exact integers only up to 2^53.
         let first_id = runtime::random_between(0, 1 << 52);
-        Self { first_id, all: Mutex::default(), commands: AtomicU64::new(0) }
+        Self { first_id, all: Mutex::default() }
     }
 }
 
@@ -108,14 +110,13 @@ impl Clients {
     pub fn register(
         self: &Arc<Self>,
         id: u64,
-        peer_address: String,
+        presence: ClientPresence,
         local_address: String,
         table: &str,
     ) -> Registration {
         let id = self.first_id + id;
         let state = ClientState {
             user: String::new(),
-            name: String::new(),
             library: String::new(),
             library_version: String::new(),
             table: table.to_owned(),
@@ -126,10 +127,12 @@ impl Clients {
             watched: 0,
             subscriptions: [0; 3],
             version: 2,
+            queue: Weak::new(),
+            redirect: None,
         };
         let client = Arc::new(Client {
             id,
-            peer_address,
+            presence,
             local_address,
             connected_at: clock::now(),
             kill: CancellationToken::new(),
@@ -149,9 +152,8 @@ impl Clients {
         self.all.lock().len()
     }
 
-    /// Adds to the number of received commands.
-    pub fn count_commands(&self, more: u64) {
-        self.commands.fetch_add(more, Ordering::Relaxed);
+    pub fn find(&self, id: u64) -> Option<Arc<Client>> {
+        self.all.lock().get(&id).cloned()
     }
 
     fn list(&self, request: &ListClientsRequest) -> ListClientsResponse {
@@ -171,29 +173,39 @@ impl Clients {
 }
 
 impl Client {
+    /// Sends a redirected invalidation. As in Redis, a connection without subscriptions does not get it.
+    pub fn invalidate(&self, invalidation: Invalidation) {
+        let queue = self.state.lock().queue.upgrade();
+        if queue.is_some_and(|queue| !queue.add(Push::Invalidation(invalidation))) {
+            self.kill.cancel();
+        }
+    }
+
     /// The line for CLIENT LIST.
     pub fn line(&self) -> String {
         let state = self.state.lock().clone();
         let seconds = |since: Duration| since.as_secs();
         let [channels, patterns, shards] = state.subscriptions;
-        let flags = match (state.subscriptions != [0; 3], state.queued.is_some()) {
-            (true, true) => "Px",
-            (true, false) => "P",
-            (false, true) => "x",
-            (false, false) => "N",
-        };
+        let flags = [
+            ('P', state.subscriptions != [0; 3]),
+            ('x', state.queued.is_some()),
+            ('t', state.redirect.is_some()),
+        ];
+        let flags: String = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+        let flags = if flags.is_empty() { "N" } else { &flags };
+        let redirect = state.redirect.map_or(-1, u64::cast_signed);
         let multi = state.queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX));
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} ssub={shards} multi={multi} \
              watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} user={} \
-             redir=-1 resp={} lib-name={} lib-ver={}\n",
+             redir={redirect} resp={} lib-name={} lib-ver={}\n",
             self.id,
-            self.peer_address,
+            self.presence.address(),
             self.local_address,
-            state.name,
+            self.presence.name(),
             seconds(self.connected_at.elapsed()),
             seconds(state.last_command_at.elapsed()),
-            if state.table == super::DEFAULT_TABLE { "0" } else { state.table.as_str() },
+            super::databases::name_of(&state.table),
             state.watched,
             state.command,
             if state.user.is_empty() { super::DEFAULT_USER } else { state.user.as_str() },
@@ -207,6 +219,8 @@ impl Client {
 impl Drop for Registration {
     fn drop(&mut self) {
         self.clients.all.lock().remove(&self.client.id);
+        // Connections that redirect their invalidations to this one must notice its end.
+        self.client.kill.cancel();
     }
 }
 
@@ -214,7 +228,7 @@ impl Drop for Registration {
 /// are omitted. Only administrators see the connections of other users.
 pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     let caller = server.operations.caller();
-    let is_admin = server.operations.node().access.policy().check(caller, Action::Administer).is_ok();
+    let is_admin = server.permits(Action::Administer);
     let user = (!is_admin).then(|| caller.user_name().to_owned());
     let mut request = ListClientsRequest { user, ..ListClientsRequest::default() };
     match words.get(2..).unwrap_or_default() {

@@ -23,14 +23,16 @@ use placement::PartitionId;
 use proto::failure;
 use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, Failure, WatchedKey};
 use storage_node::router::Context;
+use storage_node::seams::clock;
 use storage_node::seams::simulation::{self, Rule};
 
+use super::command_recorder::CommandRecorder;
 use super::errors::CommandError;
 use super::parse::Request;
 use super::reply_writer::{ConnectionError, ReplyWriter};
 use super::retry::{COMMAND_TIMEOUT, retry};
+use super::tracking::Tracking;
 use crate::Operations;
-use crate::channels::publish_for_scripts;
 use crate::connection_memory::ConnectionMemory;
 use crate::connections::ALLOWANCE_BYTES;
 use crate::redis_commands::size_of_words;
@@ -55,6 +57,8 @@ pub struct CommandBatch {
     request_bytes: usize,
     reply_bytes: usize,
     pending: VecDeque<PendingReply>,
+    /// The duration of the last round. It is the latency of the commands that it has completed.
+    round_time: Duration,
     /// The keys that WATCH has read.
     pub watched: Vec<WatchedKey>,
 }
@@ -72,10 +76,10 @@ struct Line {
 /// A reply that is still to be written.
 #[derive(Debug)]
 enum PendingReply {
-    /// The reply of the next line.
-    Next,
+    /// The reply of the next line, and the name of its command.
+    Next(&'static str),
     /// The reply of a command that was split into this many lines.
-    Merged(Split, usize),
+    Merged(&'static str, Split, usize),
     /// A reply that needs no partition.
     Known(Reply),
 }
@@ -89,6 +93,7 @@ pub struct Target<'a> {
     pub operations: &'a Operations,
     pub table: &'a str,
     pub version: Version,
+    pub tracking: Option<&'a Tracking>,
 }
 
 impl Target<'_> {
@@ -99,14 +104,30 @@ impl Target<'_> {
         resent_commands: usize,
         request: impl Fn() -> ExecuteRequest,
     ) -> Result<ExecuteResponse, CommandError> {
+        let reports_accesses = match self.tracking {
+            Some(tracking) => {
+                Box::pin(retry(self.operations, timeout, |_| tracking.prepare(self.table))).await?
+            }
+            None => false,
+        };
         let attempt = |deadline| {
             let resp3 = self.version == Version::Resp3;
-            let request = ExecuteRequest { table: self.table.to_owned(), resp3, ..request() };
+            let request =
+                ExecuteRequest { table: self.table.to_owned(), resp3, reports_accesses, ..request() };
             let context =
                 Context { deadline, counted_operations: resent_commands, ..self.operations.context(timeout) };
             async move { self.operations.member()?.router.execute(&context, request).await }
         };
-        retry(self.operations, timeout, attempt).await
+        let response = retry(self.operations, timeout, attempt).await?;
+        if let Some(tracking) = self.tracking {
+            tracking.record(self.table, &response.accesses);
+        }
+        if let Some(position) = response.last_message
+            && let Ok(member) = self.operations.member()
+        {
+            member.await_message(self.table, position).await;
+        }
+        Ok(response)
     }
 }
 
@@ -115,14 +136,18 @@ impl CommandBatch {
     pub fn push(&mut self, command: &Command, words: Request) {
         let key = command.keys.of(&words).next().cloned().unwrap_or_default();
         self.push_line(key, words);
-        self.pending.push_back(PendingReply::Next);
+        self.pending.push_back(PendingReply::Next(command.name));
     }
 
     /// Adds a command as one for each of its keys.
     pub fn push_split(&mut self, spec: &Spec, merge: Merge, words: &[Bytes]) {
         let Some((name, arguments)) = words.split_first() else { return };
         let parts = arguments.chunks(if let Keys::Range(_, _, step) = spec.keys { step } else { 1 });
-        self.pending.push_back(PendingReply::Merged((merge, spec.access != Access::Read), parts.len()));
+        self.pending.push_back(PendingReply::Merged(
+            spec.name,
+            (merge, spec.access != Access::Read),
+            parts.len(),
+        ));
         for part in parts {
             let key = part.first().cloned().unwrap_or_default();
             self.push_line(key, [name].into_iter().chain(part).cloned().collect());
@@ -145,39 +170,38 @@ impl CommandBatch {
             || self.request_bytes >= MAX_BATCH_BYTES
     }
 
-    /// Sends the next commands to their partitions, and publishes the messages of scripts. At least the first command
-    /// gets its reply. After a failure, the connection must close behind the replies that are complete.
+    /// Sends the next commands to their partitions. At least the first command gets its reply. After a failure,
+    /// the connection must close behind the replies that are complete.
     pub async fn run_round(
         &mut self,
         target: Target<'_>,
         memory: &ConnectionMemory,
     ) -> Result<(), Box<Failure>> {
-        let mut published = Vec::new();
+        let began = clock::now();
         let first = [self.answered];
         // Most clients send one command at a time, which needs no grouping.
         let groups =
             if self.lines.len() > self.answered + 1 { self.next_by_partition(target) } else { Vec::new() };
         let done = if groups.len() > 1 {
-            self.run_in_parallel(&groups, target, memory, &mut published).await
+            self.run_in_parallel(&groups, target, memory).await
         } else {
             let positions = groups.first().map_or(&first[..], Vec::as_slice);
             let resent = self.mark_sent(positions);
             let response = target.execute(round_timeout(), resent, || self.request(positions, 1)).await;
-            self.receive(positions, response, target.version, &mut published)
+            self.receive(positions, response, target.version)
         };
-        publish_for_scripts(target.operations, target.table, &published).await;
+        self.round_time = began.elapsed();
         self.give_up_large_reply(target.version);
         self.answered += self.lines.range(self.answered..).take_while(|line| line.reply.is_some()).count();
         done
     }
 
-    /// All responses are awaited, also after an error, because they may have messages to publish.
+    /// All responses are awaited, also after an error, because they may complete earlier replies.
     async fn run_in_parallel(
         &mut self,
         groups: &[Vec<usize>],
         target: Target<'_>,
         memory: &ConnectionMemory,
-        published: &mut Vec<Bytes>,
     ) -> Result<(), Box<Failure>> {
         let execute = |group: usize| {
             let request = self.request(&groups[group], groups.len());
@@ -190,7 +214,7 @@ impl CommandBatch {
         let mut waiting_replies = memory.empty_reservation();
         let mut done = Ok(());
         while let Some((group, response)) = responses.next().await {
-            done = done.and(self.receive(&groups[group], response, target.version, published));
+            done = done.and(self.receive(&groups[group], response, target.version));
             let must_reserve = self.reply_bytes > ALLOWANCE_BYTES && !responses.is_empty();
             if must_reserve && waiting_replies.resize(self.reply_bytes).is_err() {
                 *self = Self::default();
@@ -201,34 +225,40 @@ impl CommandBatch {
     }
 
     /// The next reply, if it is complete.
-    pub fn next_reply(&mut self) -> Option<Reply> {
+    pub fn next_reply(&mut self, recorder: Option<&mut CommandRecorder>) -> Option<Reply> {
         let answered = self.answered;
-        let (merge, count) = match self.pending.pop_front_if(|pending| pending.lines() <= answered)? {
-            PendingReply::Known(reply) => return Some(reply),
-            PendingReply::Next => (None, 1),
-            PendingReply::Merged(merge, count) => (Some(merge), count),
-        };
+        let (command, merge, count) =
+            match self.pending.pop_front_if(|pending| pending.lines() <= answered)? {
+                PendingReply::Known(reply) => return Some(reply),
+                PendingReply::Next(command) => (command, None, 1),
+                PendingReply::Merged(command, merge, count) => (command, Some(merge), count),
+            };
         self.answered -= count;
         self.request_bytes = 0;
         let replies = self.lines.drain(..count).filter_map(|line| line.reply);
         let mut replies = replies.inspect(|reply| self.reply_bytes -= reply.len());
-        match merge {
-            Some(merge) => Some(merged(merge, replies.collect())),
-            None => replies.next().map(Reply::Encoded),
+        let reply = match merge {
+            Some(merge) => merged(merge, replies.collect()),
+            None => Reply::Encoded(replies.next()?),
+        };
+        if let Some(recorder) = recorder {
+            recorder.record(command, self.round_time, &reply);
         }
+        Some(reply)
     }
 
     /// Sends the replies that are complete.
     pub async fn write_replies(
         &mut self,
         version: Version,
+        recorder: &mut CommandRecorder,
         out: &mut ReplyWriter<'_>,
     ) -> Result<(), ConnectionError> {
         // Before the replies are copied.
         if self.reply_bytes > ALLOWANCE_BYTES {
             out.hold(self.reply_bytes)?;
         }
-        while let Some(reply) = self.next_reply() {
+        while let Some(reply) = self.next_reply(Some(recorder)) {
             reply.write(version, out.bytes);
             drop(reply);
             out.flush_if_large(self.reply_bytes).await?;
@@ -270,7 +300,6 @@ impl CommandBatch {
         positions: &[usize],
         response: Result<ExecuteResponse, CommandError>,
         version: Version,
-        published: &mut Vec<Bytes>,
     ) -> Result<(), Box<Failure>> {
         let mut response = match response {
             Ok(response) => response,
@@ -279,7 +308,6 @@ impl CommandBatch {
                 ExecuteResponse { replies: vec![reply; positions.len()], ..ExecuteResponse::default() }
             }
         };
-        published.append(&mut response.published);
         self.watched.append(&mut response.watched);
         positions.iter().zip(response.replies).for_each(|(position, reply)| self.answer(*position, reply));
         Ok(())
@@ -322,7 +350,9 @@ impl CommandBatch {
 
     /// Ends a split command whose reply is too large. Only reads have large replies.
     fn give_up_large_reply(&mut self, version: Version) {
-        let Some(PendingReply::Merged((Merge::Concatenate, _), count)) = self.pending.front() else { return };
+        let Some(PendingReply::Merged(_, (Merge::Concatenate, _), count)) = self.pending.front() else {
+            return;
+        };
         if self.reply_bytes > MAX_MERGED_REPLY_BYTES {
             let message =
                 format!("the reply exceeds {} MiB: use fewer keys at once", MAX_MERGED_REPLY_BYTES >> 20);
@@ -335,8 +365,8 @@ impl CommandBatch {
 impl PendingReply {
     fn lines(&self) -> usize {
         match self {
-            Self::Next => 1,
-            Self::Merged(_, count) => *count,
+            Self::Next(_) => 1,
+            Self::Merged(.., count) => *count,
             Self::Known(_) => 0,
         }
     }

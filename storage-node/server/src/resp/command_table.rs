@@ -31,12 +31,14 @@ pub enum ConnectionCommand {
     Discard,
     Echo,
     Exec,
+    FlushAll,
     FlushDb,
     Hello,
     /// It is accepted for compatibility, and has no effect.
     Ignored,
     Info,
     Keys,
+    Latency,
     Multi,
     Ping,
     Publish(SubscriptionKind),
@@ -48,11 +50,10 @@ pub enum ConnectionCommand {
     Scan,
     Script,
     Select,
+    SlowLog,
     Subscribe(SubscriptionKind),
     Time,
     Unsubscribe(SubscriptionKind),
-    /// It fails with this message.
-    Unsupported(&'static str),
     Unwatch,
     Wait,
     Watch,
@@ -67,7 +68,9 @@ const COMMANDS: &[Spec<ConnectionCommand>] = &[
     command("asking", 1, C::Ignored),
     command("auth", -2, C::Auth),
     command("client", -2, C::Client).subcommands(&[
+        ("caching", 3),
         ("getname", 2),
+        ("getredir", 2),
         ("id", 2),
         ("info", 2),
         ("kill", -3),
@@ -77,6 +80,8 @@ const COMMANDS: &[Spec<ConnectionCommand>] = &[
         ("reply", 3),
         ("setinfo", 4),
         ("setname", 3),
+        ("tracking", -3),
+        ("trackinginfo", 2),
     ]),
     command("cluster", -2, C::Cluster).subcommands(&[
         ("countkeysinslot", 3),
@@ -100,15 +105,15 @@ const COMMANDS: &[Spec<ConnectionCommand>] = &[
         ("set", -4),
     ]),
     command("dbsize", 1, C::DbSize),
-    command("debug", -2, C::Unsupported("DEBUG is not supported")),
     command("discard", 1, C::Discard),
     command("echo", 2, C::Echo),
     command("exec", 1, C::Exec),
-    command("flushall", -1, C::Unsupported("FLUSHALL is not supported: FLUSHDB clears the selected table")),
+    Spec { access: Access::Remove, ..command("flushall", -1, C::FlushAll) },
     Spec { access: Access::Remove, ..command("flushdb", -1, C::FlushDb) },
     command("hello", -1, C::Hello),
     command("info", -1, C::Info),
     command("keys", 2, C::Keys),
+    command("latency", -2, C::Latency).subcommands(&[("histogram", -2), ("latest", 2)]),
     command("multi", 1, C::Multi),
     command("ping", -1, C::Ping),
     command("psubscribe", -2, C::Subscribe(Pattern)),
@@ -124,6 +129,7 @@ const COMMANDS: &[Spec<ConnectionCommand>] = &[
     command("scan", -2, C::Scan),
     command("script", -2, C::Script).subcommands(&[("exists", -3), ("flush", -2), ("kill", 2), ("load", 3)]),
     command("select", 2, C::Select),
+    command("slowlog", -2, C::SlowLog).subcommands(&[("get", -2), ("len", 2), ("reset", 2)]),
     Spec { keys: Keys::FIRST, ..command("spublish", 3, C::Publish(Shard)) },
     Spec { keys: Keys::ALL, ..command("ssubscribe", -2, C::Subscribe(Shard)) },
     command("subscribe", -2, C::Subscribe(Channel)),
@@ -138,6 +144,13 @@ const COMMANDS: &[Spec<ConnectionCommand>] = &[
 static BY_NAME: LazyLock<Index<ConnectionCommand>> = LazyLock::new(|| Index::new(COMMANDS.iter()));
 
 impl Found {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Keys(command) => command.name,
+            Self::Connection(command) => command.name,
+        }
+    }
+
     pub fn spec(self) -> Spec {
         match self {
             Self::Keys(command) => command.declaration(),
@@ -172,7 +185,8 @@ impl ConnectionCommand {
 
     /// Whether a transaction may contain it. It then runs after the commands on keys.
     pub fn may_be_queued(self) -> bool {
-        let is_on_table = matches!(self, C::DbSize | C::FlushDb | C::Keys | C::RandomKey | C::Scan);
+        let is_on_table =
+            matches!(self, C::DbSize | C::FlushAll | C::FlushDb | C::Keys | C::RandomKey | C::Scan);
         !is_on_table && !matches!(self, C::Auth | C::Hello | C::Select | C::Subscribe(_) | C::Unsubscribe(_))
     }
 }

@@ -50,13 +50,16 @@ pub async fn serve(
     slot: ConnectionPermit,
     stop: CancellationToken,
 ) {
-    let presence = ClientPresence::default();
+    let presence = ClientPresence::at(slot.client.address.clone());
     server.operations = server.operations.with_client(presence.clone());
     let config = &server.operations.node().config;
     let idle = server.operations.node().config.connection_idle_timeout;
-    let client = &slot.client;
-    let (from, to) = (client.address.clone(), server.listen_address.clone());
-    let registration = server.shared.clients.register(slot.id, from, to, super::DEFAULT_TABLE);
+    let registration = server.shared.clients.register(
+        slot.id,
+        presence.clone(),
+        server.listen_address.clone(),
+        super::DEFAULT_TABLE,
+    );
     let kill = registration.client.kill.clone();
     let memory = ConnectionMemory::new(slot);
     let mut connection = Connection {
@@ -118,15 +121,19 @@ async fn execute_requests(
     requests: Vec<Request>,
     out: &mut ReplyWriter<'_>,
 ) -> Result<(), ConnectionError> {
-    session.server.shared.clients.count_commands(requests.len() as u64);
+    session.write_invalidations(out.bytes);
     for request in requests {
         session.handle(request, out).await?;
+        if session.is_tracking() {
+            Box::pin(session.end_caching(out)).await?;
+        }
         if session.is_closing() {
             return out.flush(0).await;
         }
         out.flush_if_large(0).await?;
     }
     session.execute_batch(out).await?;
+    session.write_invalidations(out.bytes);
     yield_now().await;
     out.flush(0).await
 }
@@ -179,10 +186,10 @@ impl Connection {
         Some(waiting.unwrap_or_else(|_| Box::pin(std::future::ready(None))))
     }
 
-    /// Waits for input. Also returns after messages of the client's subscriptions were sent. Closes
+    /// Waits for input. Also returns after messages or invalidations were sent. Closes
     /// the connection if `stop` is cancelled and no input has arrived.
     async fn wait_for_input(&mut self, stop: &CancellationToken) -> Result<(), Disconnect> {
-        if !self.session.has_subscriptions() {
+        if !self.session.has_subscriptions() && !self.session.is_tracking() {
             return tokio::select! {
                 biased;
                 read = self.read() => read,

@@ -1,51 +1,76 @@
-//! INFO: metrics of this node, under the names that Redis tools expect.
+//! INFO: metrics of this node, under the names that Redis tools expect. An unknown figure is left out.
 
 use std::fmt::Write;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use commands::arguments::{is, rest};
+use commands::reply::Reply;
+use futures::future::join_all;
+use proto::Right;
 use storage_node::observability::Protocol;
 use storage_node::observability::metrics::process;
+use storage_node::seams::clock;
+use storage_node::security::access::Action;
 
-use super::{DEFAULT_TABLE, REDIS_VERSION, RespServer};
-use commands::arguments::is;
-use commands::reply::Reply;
+use super::command_statistics::{self, CommandTotals};
+use super::{REDIS_VERSION, RespServer, databases};
 
-/// Timeout for counting keys. On a timeout the keyspace section is empty.
+/// The longest wait for the numbers of keys.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same timeout if the client did not request the keyspace section by name. It is shorter,
-/// because many clients request all sections when they connect.
+/// The same for INFO without arguments, which many clients send when they connect.
 const IMPLICIT_COUNT_TIMEOUT: Duration = Duration::from_millis(100);
 
-const SECTIONS: [&str; 8] =
-    ["server", "clients", "memory", "persistence", "stats", "replication", "cluster", "keyspace"];
+const SECTIONS: [&str; 10] = [
+    "server",
+    "clients",
+    "memory",
+    "persistence",
+    "stats",
+    "replication",
+    "commandstats",
+    "latencystats",
+    "cluster",
+    "keyspace",
+];
 
 /// INFO [section …]
 pub async fn info(server: &RespServer, words: &[Bytes]) -> Reply {
-    let is_requested = |section: &str| {
-        let mut names = words.iter().skip(1).peekable();
-        let all = |name: &Bytes| is(name, "all") || is(name, "everything") || is(name, "default");
-        names.peek().is_none() || names.any(|name| all(name) || is(name, section))
-    };
-    let names_keyspace = words.iter().skip(1).any(|name| is(name, "keyspace"));
-    let count_timeout = if names_keyspace { COUNT_TIMEOUT } else { IMPLICIT_COUNT_TIMEOUT };
+    let names = rest(words, 1);
+    let has = |wanted| names.iter().any(|name| is(name, wanted));
+    let has_all = has("all") || has("everything");
+    let has_default = names.is_empty() || has("default");
+    let count_timeout = if names.is_empty() { IMPLICIT_COUNT_TIMEOUT } else { COUNT_TIMEOUT };
     let mut text = String::new();
-    for section in SECTIONS.into_iter().filter(|section| is_requested(section)) {
+    for section in SECTIONS {
+        if !(has_all || has(section) || has_default && !matches!(section, "commandstats" | "latencystats")) {
+            continue;
+        }
         if !text.is_empty() {
             text.push_str("\r\n");
         }
         let mut title = section.to_owned();
         title.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
         let _ = write!(text, "# {title}\r\n");
-        for (name, value) in metrics(server, section, count_timeout).await {
-            let _ = write!(text, "{name}:{value}\r\n");
-        }
+        let lines = match section {
+            "commandstats" => commands(server, "cmdstat", |totals| Some(totals.summary())),
+            "latencystats" => commands(server, "latency_percentiles_usec", CommandTotals::percentiles),
+            "keyspace" => keyspace(server, count_timeout).await,
+            _ => {
+                metrics(server, section).into_iter().map(|(name, value)| format!("{name}:{value}")).collect()
+            }
+        };
+        text.extend(lines.iter().flat_map(|line| [line, "\r\n"]));
     }
     Reply::Text(text)
 }
 
-async fn metrics(server: &RespServer, section: &str, count_timeout: Duration) -> Vec<(&'static str, String)> {
+fn commands(server: &RespServer, prefix: &str, show: fn(&CommandTotals) -> Option<String>) -> Vec<String> {
+    let all = command_statistics::by_command(server).into_iter();
+    all.filter_map(|(command, totals)| Some(format!("{prefix}_{command}:{}", show(&totals)?))).collect()
+}
+
+fn metrics(server: &RespServer, section: &str) -> Vec<(&'static str, String)> {
     let node = server.operations.node();
     let connections = &server.shared.connections;
     let yes = |yes: bool| u8::from(yes).to_string();
@@ -88,7 +113,10 @@ async fn metrics(server: &RespServer, section: &str, count_timeout: Duration) ->
             ("connection_memory_rejections", connections.rejected_reservations().to_string()),
         ],
         "memory" => {
-            memory(process::resident_bytes().unwrap_or(0), process::peak_resident_bytes().unwrap_or(0))
+            let used = process::resident_bytes().zip(process::peak_resident_bytes());
+            let mut fields = used.map_or_else(Vec::new, |(resident, peak)| memory(resident, peak));
+            fields.extend([("maxmemory", "0".to_owned()), ("maxmemory_policy", "noeviction".to_owned())]);
+            fields
         }
         "persistence" => vec![
             ("loading", "0".to_owned()),
@@ -97,19 +125,21 @@ async fn metrics(server: &RespServer, section: &str, count_timeout: Duration) ->
             ("rdb_bgsave_in_progress", "0".to_owned()),
             ("rdb_last_bgsave_status", "ok".to_owned()),
         ],
-        "stats" => vec![
-            ("total_connections_received", connections.accepted().to_string()),
-            ("total_commands_processed", server.shared.clients.commands.load(Ordering::Relaxed).to_string()),
-            ("rejected_connections", connections.rejected().to_string()),
-            ("forwarded_operations", node.metrics.forwarded.get().to_string()),
-        ],
-        "replication" => vec![
-            ("role", "master".to_owned()),
-            ("connected_slaves", "0".to_owned()),
-            ("master_repl_offset", "0".to_owned()),
-        ],
-        "cluster" => vec![("cluster_enabled", yes(server.redirects()))],
-        _ => keyspace(server, count_timeout).await,
+        "stats" => {
+            let [hits, misses] = command_statistics::lookups(server);
+            let calls: u64 = command_statistics::by_command(server).values().map(CommandTotals::calls).sum();
+            vec![
+                ("total_connections_received", connections.accepted().to_string()),
+                ("total_commands_processed", calls.to_string()),
+                ("rejected_connections", connections.rejected().to_string()),
+                ("evicted_keys", "0".to_owned()),
+                ("keyspace_hits", hits.to_string()),
+                ("keyspace_misses", misses.to_string()),
+                ("forwarded_operations", node.metrics.forwarded.get().to_string()),
+            ]
+        }
+        "replication" => vec![("role", "master".to_owned())],
+        _ => vec![("cluster_enabled", yes(server.redirects()))],
     }
 }
 
@@ -123,19 +153,30 @@ fn memory(resident_bytes: u64, peak_bytes: u64) -> Vec<(&'static str, String)> {
         ("used_memory_peak", peak_bytes.to_string()),
         ("used_memory_peak_human", mebibytes(peak_bytes)),
         ("used_memory_peak_perc", format!("{}%", hundredths(resident_bytes * 10_000 / peak_bytes.max(1)))),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory_policy", "noeviction".to_owned()),
-        ("mem_fragmentation_ratio", "1.00".to_owned()),
     ]
 }
 
-async fn keyspace(server: &RespServer, count_timeout: Duration) -> Vec<(&'static str, String)> {
-    let Ok(member) = server.operations.member() else { return Vec::new() };
-    let context = server.operations.context(count_timeout);
-    match member.router.count(&context, DEFAULT_TABLE, server.redirects()).await {
-        Ok(count) if count > 0 => vec![("db0", format!("keys={count},expires=0,avg_ttl=0"))],
-        _ => Vec::new(),
+/// The databases that have keys, and that the caller may read as a whole.
+async fn keyspace(server: &RespServer, timeout: Duration) -> Vec<String> {
+    let mut tables = databases::existing(server);
+    tables.retain(|table| {
+        server.permits(Action::Keys { table: table.name.as_str(), prefix: &[], right: Right::Read })
+    });
+    if server.operations.admit(Action::Inspect).is_err() {
+        return Vec::new();
     }
+    let deadline = clock::now() + timeout;
+    let counts: Vec<_> =
+        tables.iter().map(|table| server.shared.key_counts.of(server, table, deadline)).collect();
+    let counts = join_all(counts).await;
+    let now_ms = server.operations.node().clocks.wall_ms();
+    let lines = tables.iter().zip(counts).filter_map(|(table, count)| {
+        let count = count.filter(|count| count.keys > 0)?;
+        let ttl_ms = ((count.deadline_sum_ms / count.expiring.max(1) as f64) as u64).saturating_sub(now_ms);
+        let number = databases::name_of(table.name.as_str());
+        Some(format!("db{number}:keys={},expires={},avg_ttl={ttl_ms}", count.keys, count.expiring))
+    });
+    lines.collect()
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
-//! Commands about the connection, the server, its commands and its settings.
+//! Commands about the connection, the server and its commands.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use commands::arguments::{integer, is, quoted, word};
 use commands::spec::{Access, Keys, unknown_subcommand};
-use commands::{Error, Spec, glob};
+use commands::{Error, Spec, sort_target};
 use storage_node::security::access::Action;
 
 use super::clients::Client;
@@ -58,17 +57,17 @@ pub fn client_name(name: &[u8]) -> Result<String, CommandError> {
     }
 }
 
-/// CLIENT, except CLIENT REPLY.
+/// CLIENT, except the subcommands that change the session.
 pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result<Reply, CommandError> {
     let subcommand = word(words, 1);
     match () {
         () if is(subcommand, "ID") => Ok(Reply::Integer(i64::try_from(own.id).unwrap_or(i64::MAX))),
         () if is(subcommand, "GETNAME") => {
-            let name = own.state.lock().name.clone();
+            let name = own.presence.name();
             Ok(if name.is_empty() { Reply::Null } else { Reply::bulk(name) })
         }
         () if is(subcommand, "SETNAME") => {
-            own.state.lock().name = client_name(word(words, 2))?;
+            own.presence.set_name(client_name(word(words, 2))?);
             Ok(Reply::OK)
         }
         () if is(subcommand, "SETINFO") => {
@@ -95,15 +94,12 @@ pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> 
 }
 
 fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, CommandError> {
-    let operations = &server.operations;
-    let access = &operations.node().access;
-    let permitted = access.check(operations.protocol(), operations.caller(), Action::Administer);
-    permitted?;
+    server.require(Action::Administer)?;
     let all = server.shared.clients.all();
     let old_form = words.len() == 3;
     let chosen: Vec<_> = if old_form {
         let from = word(words, 2);
-        all.into_iter().filter(|client| client.peer_address.as_bytes() == from).collect()
+        all.into_iter().filter(|client| client.presence.address().as_bytes() == from).collect()
     } else {
         let (options, rest) = words.get(2..).unwrap_or_default().as_chunks::<2>();
         if !rest.is_empty() {
@@ -117,7 +113,7 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Com
                     chosen.retain(|client| i64::try_from(client.id) == Ok(id));
                 }
                 () if is(option, "ADDR") => {
-                    chosen.retain(|client| client.peer_address.as_bytes() == &value[..]);
+                    chosen.retain(|client| client.presence.address().as_bytes() == &value[..]);
                 }
                 () if is(option, "LADDR") => {
                     chosen.retain(|client| client.local_address.as_bytes() == &value[..]);
@@ -139,41 +135,6 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Com
     }
 }
 
-/// CONFIG GET
-pub async fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
-    if !is(word(words, 1), "GET") {
-        let message = "only CONFIG GET is supported: settings cannot be changed through the Redis protocol";
-        return Err(CommandError::new(message));
-    }
-    let config = &server.operations.node().config;
-    let settings = [
-        ("appendfsync", "always".to_owned()),
-        ("appendonly", "yes".to_owned()),
-        ("bind", server.listen_address.clone()),
-        ("cluster-enabled", if server.redirects() { "yes" } else { "no" }.to_owned()),
-        ("databases", placement::TableName::DATABASES.to_string()),
-        ("maxclients", config.max_connections.to_string()),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory-policy", "noeviction".to_owned()),
-        ("notify-keyspace-events", "g$xKE".to_owned()),
-        ("proto-max-bulk-len", config.max_value_bytes.to_string()),
-        ("save", String::new()),
-        ("timeout", config.connection_idle_timeout.as_secs().to_string()),
-    ];
-    let pacer = &server.operations.node().pattern_pacer;
-    let mut names = BTreeSet::new();
-    for pattern in words.iter().skip(2) {
-        let pattern = glob::Pattern::parse(pattern.to_ascii_lowercase().into())?;
-        for (name, _) in &settings {
-            if pacer.matches(&pattern, name.as_bytes()).await {
-                names.insert(*name);
-            }
-        }
-    }
-    let requested = settings.into_iter().filter(|(name, _)| names.contains(name));
-    Ok(Reply::Map(requested.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect()))
-}
-
 /// WAIT replicas timeout. Returns at once with the other replicas of a quorum: an acknowledged
 /// write is already on them, and acknowledgements of further replicas are not counted.
 pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
@@ -185,6 +146,16 @@ pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
     let context = server.operations.context(OPERATION_TIMEOUT);
     let table = member.router.find_table_or_refresh(&context, table).await?;
     Ok(Reply::Integer((table.replicas / 2).into()))
+}
+
+/// The reply to HELP, for a command whose subcommands are declared.
+pub fn help(spec: &Spec, words: &[Bytes]) -> Option<Reply> {
+    if spec.subcommands.is_empty() || words.len() != 2 || !is(word(words, 1), "HELP") {
+        return None;
+    }
+    let title = format!("{} <subcommand> [<arg> ...]. Subcommands are:", spec.name.to_uppercase());
+    let names = spec.subcommands.iter().map(|(name, _)| name.to_uppercase());
+    Some(Reply::Array([title].into_iter().chain(names).map(Reply::bulk).collect()))
 }
 
 /// COMMAND and its subcommands. Without DOCS, redis-cli uses its own help.
@@ -201,7 +172,8 @@ pub fn command(words: &[Bytes]) -> Result<Reply, CommandError> {
             if spec.check_arity(arguments).is_err() {
                 return Err(CommandError::new("Invalid number of arguments specified for command"));
             }
-            let keys: Vec<_> = spec.keys.of(arguments).cloned().map(Reply::Bulk).collect();
+            let keys: Vec<_> =
+                spec.keys.of(arguments).chain(sort_target(arguments)).cloned().map(Reply::Bulk).collect();
             if keys.is_empty() && spec.access != Access::Script {
                 return Err(CommandError::new("The command has no key arguments"));
             }

@@ -8,7 +8,7 @@ use commands::Error;
 use commands::arguments::{integer, is, quoted, word};
 use commands::reply::{Reply, Version};
 use commands::spec::unknown_command;
-use proto::v1::WatchedKey;
+use proto::v1::{Failure, WatchedKey};
 use state_machine::access::AccessPolicy;
 use storage_node::seams::clock;
 use storage_node::seams::simulation::Rule;
@@ -19,22 +19,26 @@ use tokio_util::sync::CancellationToken;
 use self::transaction_commands::Queue;
 use super::clients::Registration;
 use super::command_batch::CommandBatch;
+use super::command_recorder::CommandRecorder;
 use super::command_table::{self, ConnectionCommand, Found};
 use super::errors::CommandError;
 use super::parse::Request;
 use super::reply_writer::{ConnectionError, ReplyWriter};
 use super::retry::{COMMAND_TIMEOUT, Retries};
-use super::subscription_watch::SubscriptionWatch;
 use super::subscriptions::Subscriptions;
+use super::tracking::Tracking;
 use super::{
-    DEFAULT_TABLE, RespServer, cluster, databases, info, script_commands, server_commands, table_commands,
+    DEFAULT_TABLE, RespServer, cluster, command_statistics, config, databases, info, script_commands,
+    server_commands, slow_log, table_commands,
 };
 use crate::connection_memory::ConnectionMemory;
 use crate::connections::ClientConnection;
 
 mod authentication;
 mod key_commands;
+mod recording;
 mod subscription_commands;
+mod tracking_commands;
 mod transaction_commands;
 
 /// The replies that a client receives, as set by CLIENT REPLY.
@@ -67,7 +71,10 @@ pub struct Session {
     has_failed_watch: bool,
     batch: CommandBatch,
     subscriptions: Subscriptions,
-    subscription_watch: Option<SubscriptionWatch>,
+    tracking: Option<Box<Tracking>>,
+    recorder: CommandRecorder,
+    /// The name of the current command. None: it is unknown.
+    command: Option<&'static str>,
     closing: bool,
     /// Cancelled when the node shuts down.
     stop: CancellationToken,
@@ -83,6 +90,7 @@ impl Session {
     ) -> Self {
         Self {
             policy: server.operations.node().access.changes(),
+            recorder: CommandRecorder::new(server.operations.node(), DEFAULT_TABLE, ""),
             server,
             registration,
             connection: Arc::clone(memory.client()),
@@ -96,7 +104,8 @@ impl Session {
             has_failed_watch: false,
             batch: CommandBatch::default(),
             subscriptions: Subscriptions::default(),
-            subscription_watch: None,
+            tracking: None,
+            command: None,
             closing: false,
             stop,
         }
@@ -116,8 +125,11 @@ impl Session {
     pub fn held_bytes(&self) -> usize {
         let watched: usize =
             self.watched.iter().map(|watched| watched.key.len() + size_of::<WatchedKey>()).sum();
-        let watch = self.subscription_watch.as_ref().map_or(0, SubscriptionWatch::held_bytes);
-        watched + watch + self.subscriptions.held_bytes() + self.queue.as_ref().map_or(0, |queue| queue.bytes)
+        let tracking = self.tracking.as_deref().map_or(0, Tracking::held_bytes);
+        watched
+            + tracking
+            + self.subscriptions.held_bytes()
+            + self.queue.as_ref().map_or(0, |queue| queue.bytes)
     }
 
     /// Executes a request, or adds it to the current batch.
@@ -144,7 +156,9 @@ impl Session {
                 return Ok(());
             }
             (None, _) => self.reject(unknown_command(&words).into()),
-            (Some(_), Some(error)) => self.reject_arity(verb, error.into()),
+            (Some(found), Some(error)) => server_commands::help(&found.spec(), &words)
+                .filter(|_| self.queue.is_none())
+                .unwrap_or_else(|| self.reject_arity(verb, error.into())),
             (Some(found), None)
                 if self.is_limited_to_subscriptions()
                     && !verb.is_some_and(ConnectionCommand::is_allowed_with_subscriptions) =>
@@ -166,11 +180,9 @@ impl Session {
             (Some(Found::Keys(command)), None) => return self.run_on_keys(command, words, out).await,
             (Some(Found::Connection(command)), None) => {
                 self.execute_batch(out).await?;
-                match out.run_command(pin!(self.retry_connection_command(command.handler, &words))).await {
-                    Ok(Some(reply)) => reply,
-                    Err(error) => error.into_reply()?,
-                    Ok(None) => return Ok(()),
-                }
+                let running = pin!(self.run_on_connection(command.name, command.handler, &words));
+                let Some(reply) = out.run_command(running).await? else { return Ok(()) };
+                reply
             }
         };
         self.write_reply(reply, out.bytes);
@@ -194,18 +206,16 @@ impl Session {
     }
 
     fn write_reply(&mut self, reply: Reply, out: &mut BytesMut) {
+        // CLIENT REPLY does not suppress the confirmations of subscriptions.
+        if self.reply_mode != ReplyMode::On && matches!(reply, Reply::Each(_) | Reply::Push(_)) {
+            reply.write(self.version, out);
+        }
         match self.reply_mode {
             ReplyMode::On if self.batch.is_empty() => reply.write(self.version, out),
             ReplyMode::On => self.batch.push_reply(reply),
             ReplyMode::Off => {}
             ReplyMode::SkipNext => self.reply_mode = ReplyMode::On,
         }
-    }
-
-    fn record_command(&self, found: Option<Found>) {
-        let mut state = self.registration.client.state.lock();
-        state.last_command_at = clock::now();
-        state.command = found.map_or("unknown", |found| found.spec().name);
     }
 
     /// Rejects a command with a wrong number of arguments. An EXEC also aborts its transaction, as
@@ -225,6 +235,9 @@ impl Session {
 
     /// Returns an error reply. Inside MULTI, the transaction fails.
     fn reject(&mut self, reply: Reply) -> Reply {
+        if let Some(command) = self.command {
+            self.recorder.record_rejected(command);
+        }
         if let Some(queue) = &mut self.queue {
             queue.failed = true;
         }
@@ -232,18 +245,25 @@ impl Session {
     }
 
     /// Executes a command that the connection handles itself. Returns `None` if there is no reply.
-    async fn retry_connection_command(
+    async fn run_on_connection(
         &mut self,
+        name: &'static str,
         verb: ConnectionCommand,
         words: &[Bytes],
-    ) -> Result<Option<Reply>, CommandError> {
+    ) -> Result<Option<Reply>, Box<Failure>> {
+        let began = clock::now();
         let mut retries = Retries::new(COMMAND_TIMEOUT);
-        loop {
-            match self.execute_connection_command(verb, words).await {
-                Ok(reply) => return Ok(reply),
-                Err(error) => retries.wait(&self.server.operations, error).await?,
+        let reply = loop {
+            let error = match self.execute_connection_command(verb, words).await {
+                Ok(reply) => break reply,
+                Err(error) => error,
+            };
+            if let Err(error) = retries.wait(&self.server.operations, error).await {
+                break Some(error.into_reply()?);
             }
-        }
+        };
+        self.record_reply(name, verb, words, began.elapsed(), reply.as_ref().unwrap_or(&Reply::OK));
+        Ok(reply)
     }
 
     /// One attempt. After a transient error, the session must be unchanged.
@@ -262,8 +282,8 @@ impl Session {
                 ])
             }
             ConnectionCommand::Ping => server_commands::ping(words)?,
-            ConnectionCommand::Subscribe(kind) => self.subscribe(words, kind).await?,
-            ConnectionCommand::Unsubscribe(kind) => self.unsubscribe(words, kind)?,
+            ConnectionCommand::Subscribe(kind) => Box::pin(self.subscribe(words, kind)).await?,
+            ConnectionCommand::Unsubscribe(kind) => self.unsubscribe(words, kind).await?,
             ConnectionCommand::Publish(kind) => self.publish(word(words, 1), word(words, 2), kind).await?,
             ConnectionCommand::PubSub => self.pubsub(words).await?,
             ConnectionCommand::Script => script_commands::script(server, &self.table, words).await?,
@@ -275,9 +295,10 @@ impl Session {
             ConnectionCommand::Acl => self.who_am_i(),
             ConnectionCommand::Auth => self.auth(words).await?,
             ConnectionCommand::Ignored => Reply::OK,
-            ConnectionCommand::Unsupported(message) => return Err(CommandError::new(message)),
             ConnectionCommand::Command => server_commands::command(words)?,
-            ConnectionCommand::Config => server_commands::config(server, words).await?,
+            ConnectionCommand::Config => Box::pin(config::execute(server, words)).await?,
+            ConnectionCommand::SlowLog => Box::pin(slow_log::execute(server, words)).await?,
+            ConnectionCommand::Latency => command_statistics::latency(server, words),
             ConnectionCommand::Info => info::info(server, words).await,
             ConnectionCommand::Cluster => cluster::execute(server, words).await?,
             ConnectionCommand::Wait => server_commands::wait(server, &self.table, words).await?,
@@ -286,6 +307,7 @@ impl Session {
             ConnectionCommand::RandomKey => table_commands::random_key(server, &self.table).await?,
             ConnectionCommand::DbSize => table_commands::count(server, &self.table).await?,
             ConnectionCommand::FlushDb => table_commands::clear(server, &self.table, words).await?,
+            ConnectionCommand::FlushAll => Box::pin(table_commands::clear_databases(server, words)).await?,
             ConnectionCommand::Client => return self.client(words).await,
             ConnectionCommand::Hello => self.hello(words).await?,
             ConnectionCommand::Select => self.select(words).await?,
@@ -340,18 +362,18 @@ impl Session {
             ));
         }
         self.version = version;
+        if let Some(name) = name {
+            self.registration.client.presence.set_name(name);
+            self.update_recorder();
+        }
         let mut state = self.registration.client.state.lock();
         state.version = if version == Version::Resp3 { 3 } else { 2 };
-        if let Some(name) = name {
-            state.name = name;
-        }
         Ok(server_commands::hello(state.version, self.registration.client.id, self.server.redirects()))
     }
 
     async fn select(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
         // No table has a name that this shortens.
-        let name = quoted(word(words, 1)).into_owned();
-        let name = if name == "0" { DEFAULT_TABLE.to_owned() } else { name };
+        let name = databases::table_of(&quoted(word(words, 1))).to_owned();
         if name[..] != self.table[..] && !self.watched.is_empty() {
             return Err(CommandError::new(
                 "SELECT of another table is not allowed while keys are watched: UNWATCH first",
@@ -374,8 +396,15 @@ impl Session {
                 Err(error) => return Err(error.under_rule(Rule::FailedSelectClosesConnection)),
             }
         }
+        if let Some(tracking) = &self.tracking {
+            // The client must not continue in the previous table.
+            let prepared = tracking.select(&name).await.map_err(CommandError::from);
+            self.closing |= matches!(prepared, Err(CommandError::Reply(_)));
+            prepared?;
+        }
         self.registration.client.state.lock().table.clone_from(&name);
         self.table = name.into();
+        self.update_recorder();
         Ok(Reply::OK)
     }
 
@@ -388,9 +417,12 @@ impl Session {
         self.version = Version::default();
         self.reply_mode = ReplyMode::On;
         self.table = DEFAULT_TABLE.into();
+        self.tracking = None;
+        self.registration.client.presence.set_name(String::new());
+        self.update_recorder();
         let mut state = self.registration.client.state.lock();
         state.queued = None;
-        state.name.clear();
+        state.redirect = None;
         state.version = 2;
         DEFAULT_TABLE.clone_into(&mut state.table);
         Reply::Status("RESET")
@@ -414,6 +446,17 @@ impl Session {
             };
             return Ok((self.reply_mode == ReplyMode::On).then_some(Reply::OK));
         }
-        server_commands::client(&self.server, &self.registration.client, words).await.map(Some)
+        let subcommand = word(words, 1);
+        let reply = match () {
+            () if is(subcommand, "TRACKING") => self.set_tracking(words).await?,
+            () if is(subcommand, "CACHING") => self.set_caching(words)?,
+            () if is(subcommand, "GETREDIR") => self.redirect_reply(),
+            () if is(subcommand, "TRACKINGINFO") => self.tracking_info(),
+            () => server_commands::client(&self.server, &self.registration.client, words).await?,
+        };
+        if is(subcommand, "SETNAME") || is(subcommand, "SETINFO") {
+            self.update_recorder();
+        }
+        Ok(Some(reply))
     }
 }

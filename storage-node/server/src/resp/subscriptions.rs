@@ -2,60 +2,75 @@
 //!
 //! ```text
 //!   publishers ─▶ storage_node::pub_sub ─▶ queue ─────────┬─▶ connection
-//!   writes ─────▶ subscription watch ────▶ notifications ─┘
+//!   writes ─────▶ table watches ─────────▶ notifier ──────┘
 //! ```
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use commands::glob::Pattern;
-use commands::reply::Reply;
+use commands::reply::{Reply, Version};
+use futures::future::OptionFuture;
 pub use proto::v1::SubscriptionKind;
 use state_machine::access::AccessPolicy;
 use storage_node::node::Node;
-use storage_node::pub_sub::{Message, Subscriber, TooManyPatterns};
+use storage_node::pub_sub::{Message, MessageWatch, Subscriber, TooManyPatterns};
 use storage_node::security::access::{Action, Caller};
 use tokio::sync::watch;
 
-use self::notifications::{Notifications, gets_notifications};
+use self::notifications::gets_notifications;
+use self::notifier::Notifier;
 use self::queue::MessageQueue;
+use super::tracking;
 
 pub mod notifications;
+pub mod notifier;
 pub mod queue;
+mod table_watch;
 
 /// The approximate memory of a subscription without its name, in the connection and in the node.
 const SUBSCRIPTION_BYTES: usize = 400;
 /// The same for a pattern, which is also in an index.
 const PATTERN_SUBSCRIPTION_BYTES: usize = 2400;
+/// Messages are sent when they take this many bytes.
+const MESSAGE_BATCH_BYTES: usize = 64 << 10;
 
 /// The subscriptions of a connection.
 #[derive(Default)]
 pub struct Subscriptions {
     /// `None` without subscriptions.
     active: Option<ActiveSubscriptions>,
-    /// Those that also get keyspace notifications.
-    pub notifications: Notifications,
+    /// For those that also get keyspace notifications.
+    pub notifier: Option<Box<Notifier>>,
     held_bytes: usize,
 }
 
 struct ActiveSubscriptions {
     subscriber: Subscriber,
     queue: Arc<MessageQueue>,
+    /// It delivers the messages of scripts and transactions.
+    message_watch: Arc<MessageWatch>,
     policy: watch::Receiver<Arc<AccessPolicy>>,
 }
 
-/// The caller may no longer read a subscribed channel.
-pub struct AccessLost;
+/// The caller may no longer read a subscribed channel, or may have missed a message.
+pub struct SubscriptionLost;
 
 impl Subscriptions {
     /// Prepares for the first subscription of the connection with this id.
-    pub fn start(&mut self, node: &Node, id: u64, table: Arc<str>, queue: MessageQueue) {
-        let queue = Arc::new(queue);
+    pub fn start(
+        &mut self,
+        node: &Node,
+        id: u64,
+        table: Arc<str>,
+        queue: Arc<MessageQueue>,
+        message_watch: Arc<MessageWatch>,
+    ) {
         let subscriber = node.channels.subscriber(id, table, queue.clone());
         let mut policy = node.access.changes();
         // The policy may have changed since the rights were checked.
         policy.mark_changed();
-        self.active = Some(ActiveSubscriptions { subscriber, queue, policy });
+        self.active = Some(ActiveSubscriptions { subscriber, queue, message_watch, policy });
     }
 
     /// The table of the channels. `None` without subscriptions.
@@ -71,7 +86,7 @@ impl Subscriptions {
 
     /// The memory of the subscriptions. The queue reserves its own.
     pub fn held_bytes(&self) -> usize {
-        self.held_bytes
+        self.held_bytes + self.notifier.as_deref().map_or(0, Notifier::held_bytes)
     }
 
     /// All subscriptions of one kind.
@@ -99,36 +114,69 @@ impl Subscriptions {
         }
     }
 
+    /// Whether a message may be missing. The connection must close then.
+    pub fn has_gap(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| active.message_watch.has_ended())
+    }
+
     /// The published messages that were not sent yet.
     pub fn queue(&self) -> Option<&MessageQueue> {
         self.active.as_ref().map(|active| &*active.queue)
     }
 
-    /// Waits until the queue has a message. Cancel safe.
-    pub async fn wait(&mut self, caller: &Caller) -> Result<(), AccessLost> {
+    /// Waits for messages and keyspace notifications, and encodes them, up to a size limit. Cancel safe.
+    pub async fn receive(
+        &mut self,
+        caller: &Caller,
+        version: Version,
+        out: &mut BytesMut,
+    ) -> Result<(), SubscriptionLost> {
         let Some(active) = &mut self.active else { return std::future::pending().await };
-        if active.queue.set_caller(caller) {
-            active.policy.mark_changed();
-        }
-        loop {
-            tokio::select! {
-                biased;
-                Ok(()) = active.policy.changed() => {}
-                () = active.queue.wait() => return Ok(()),
-            }
-            if !active.is_permitted(caller) {
-                return Err(AccessLost);
+        let notified = OptionFuture::from(self.notifier.as_deref_mut().map(Notifier::wait));
+        tokio::select! {
+            waited = active.wait(caller) => waited?,
+            Some(notified) = notified => {
+                notified.map_err(|_| SubscriptionLost)?;
+                self.notifier.iter_mut().for_each(|notifier| notifier.write(version, out));
             }
         }
+        // The watch of a later subscriber may have queued messages from behind a gap.
+        while out.len() < MESSAGE_BATCH_BYTES
+            && let Some(push) = active.queue.pop().filter(|_| !active.message_watch.has_ended())
+        {
+            push.into_reply(version).write(version, out);
+        }
+        Ok(())
     }
 }
 
 impl ActiveSubscriptions {
+    /// Waits until the queue has a message. Cancel safe.
+    async fn wait(&mut self, caller: &Caller) -> Result<(), SubscriptionLost> {
+        if self.queue.set_caller(caller) {
+            self.policy.mark_changed();
+        }
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = self.policy.changed() => {}
+                () = self.message_watch.ended() => {
+                    self.subscriber.count_loss();
+                    return Err(SubscriptionLost);
+                }
+                () = self.queue.wait() => return Ok(()),
+            }
+            if !self.is_permitted(caller) {
+                return Err(SubscriptionLost);
+            }
+        }
+    }
+
     fn is_permitted(&self, caller: &Caller) -> bool {
         let (policy, table) = (Arc::clone(&self.policy.borrow()), self.subscriber.table());
         let may_read_all = |kind: SubscriptionKind| {
             let mut names = self.subscriber.names(kind).iter();
-            names.all(|name| !needs_read_right(kind, name, table) || policy.may_read(caller, table, name))
+            names.all(|name| !needs_read_right(kind, name) || policy.may_read(caller, table, name))
         };
         let may_keep_patterns =
             |user| user == caller.user_name() && policy.check(caller, Action::ReadTable(table)).is_ok();
@@ -145,13 +193,13 @@ pub fn subscription_bytes(kind: SubscriptionKind) -> usize {
 }
 
 /// Whether a subscription needs the right to read the key with its name. For a pattern, each message is
-/// checked instead. For keyspace notifications, the watch checks the keys.
-pub fn needs_read_right(kind: SubscriptionKind, name: &[u8], table: &str) -> bool {
-    kind != SubscriptionKind::Pattern && !gets_notifications(kind, name, table)
+/// checked instead. For keyspace notifications and invalidations, their keys are checked.
+pub fn needs_read_right(kind: SubscriptionKind, name: &Bytes) -> bool {
+    kind != SubscriptionKind::Pattern && !gets_notifications(kind, name) && name != tracking::CHANNEL
 }
 
 /// A message in the form that is sent.
-pub fn message_reply(message: Message) -> Reply {
+fn message_reply(message: Message) -> Reply {
     let (channel, payload) = (Reply::Bulk(message.channel), Reply::Bulk(message.payload));
     Reply::Push(match message.kind {
         SubscriptionKind::Channel => vec![Reply::bulk("message"), channel, payload],

@@ -1,10 +1,12 @@
-//! Commands on a whole table: SCAN, KEYS, RANDOMKEY, DBSIZE and FLUSHDB.
+//! Commands on a whole table: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHDB and FLUSHALL.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use placement::empty_key::redis_key;
 use placement::{Bucket, Slot};
+use proto::Right;
 use proto::failure;
 use proto::v1::{Failure, Item, ScanRequest};
 use state_machine::partition::execution::kind_of;
@@ -12,10 +14,12 @@ use state_machine::partition::read::key_hash;
 use storage_node::router::AdmittedRead;
 use storage_node::router::key_scan::KeyScan;
 use storage_node::router::whole_table::FromKey;
+use storage_node::security::access::Action;
 
 use super::RespServer;
 use super::cluster;
 use super::cursors::Cursor;
+use super::databases;
 use super::errors::CommandError;
 use super::random_keys::{SAMPLE_KEYS, random_index};
 use super::retry::{COMMAND_TIMEOUT, Retries, retry};
@@ -73,7 +77,7 @@ fn scanned_prefix(server: &RespServer, pattern: &Pattern) -> Bytes {
 
 async fn matching_keys(server: &RespServer, pattern: &Pattern, keys: Vec<Bytes>) -> Vec<Bytes> {
     let mut found = Vec::new();
-    for key in keys {
+    for key in keys.into_iter().map(redis_key) {
         if server.operations.node().pattern_pacer.matches(pattern, &key).await {
             found.push(key);
         }
@@ -221,7 +225,7 @@ async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Fa
     for bucket in buckets {
         let read_sample = |from| member.router.keys_of_bucket(&context, &read, bucket, from, SAMPLE_KEYS);
         if let Some(key) = server.shared.random_keys.choose(read.table.id, read_sample).await? {
-            return Ok(Reply::Bulk(key));
+            return Ok(Reply::Bulk(redis_key(key)));
         }
     }
     Ok(Reply::Null)
@@ -234,19 +238,43 @@ pub async fn count(server: &RespServer, table: &str) -> Result<Reply, CommandErr
         let member = server.operations.member()?;
         member.router.count(&context, table, server.redirects()).await
     };
-    let count = count.await?;
+    let count = count.await?.keys;
     Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
 }
 
 /// FLUSHDB [ASYNC|SYNC]
 pub async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
-    let option = word(words, 1);
-    if words.len() > 2 || !(option.is_empty() || is(option, "ASYNC") || is(option, "SYNC")) {
-        return Err(Error::syntax().into());
-    }
+    check_flush_option(words)?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
-    let clear = async { server.operations.member()?.router.clear(&context, table).await };
-    clear.await.map(|()| Reply::OK).map_err(CommandError::from)
+    server.operations.member()?.router.clear(&context, table).await?;
+    Ok(Reply::OK)
+}
+
+/// FLUSHALL [ASYNC|SYNC]: clears the databases 0 to 15, if the caller may clear all that exist.
+pub async fn clear_databases(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+    check_flush_option(words)?;
+    server.operations.admit(Action::Inspect)?;
+    let router = &server.operations.member()?.router;
+    let context = &server.operations.context(TABLE_COMMAND_TIMEOUT);
+    // Another node may just have created a database.
+    router.refresh_map(context, super::DEFAULT_TABLE).await?;
+    let tables = databases::existing(server);
+    for table in &tables {
+        server.require(Action::Keys { table: table.name.as_str(), prefix: &[], right: Right::Write })?;
+    }
+    // Each table has its own retries. A second clear would delete what was written meanwhile.
+    for table in &tables {
+        retry(&server.operations, COMMAND_TIMEOUT, |_| router.clear(context, table.name.as_str())).await?;
+    }
+    Ok(Reply::OK)
+}
+
+fn check_flush_option(words: &[Bytes]) -> Result<(), Error> {
+    match words {
+        [_] => Ok(()),
+        [_, option] if is(option, "ASYNC") || is(option, "SYNC") => Ok(()),
+        _ => Err(Error::syntax()),
+    }
 }
 
 /// The number of keys in a slot.

@@ -48,6 +48,11 @@ impl Histogram {
         self.0.counts.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
+    /// The sum of all durations.
+    pub fn sum(&self) -> Duration {
+        Duration::from_nanos(self.0.sum_nanos.load(Ordering::Relaxed))
+    }
+
     /// The number of durations over a limit, which is rounded up to the bound of its bucket.
     pub fn count_above(&self, limit: Duration) -> u64 {
         let above = self.0.counts.iter().skip(latencies::bucket(limit) + 1);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 
+use super::commands::{CallsByName, TableCommands};
 use super::registry::Registry;
 use super::{Counter, Gauge, Histogram};
 use crate::observability::Protocol;
@@ -122,6 +123,8 @@ impl Outcome {
 pub struct Operations {
     registry: Registry,
     tables: RwLock<HashMap<String, Arc<TableMetrics>>>,
+    pub scripts: CallsByName,
+    pub clients: CallsByName,
     in_flight: [Gauge; Protocol::ALL.len()],
     seconds: [[Histogram; Operation::ALL.len()]; Protocol::ALL.len()],
 }
@@ -132,6 +135,8 @@ pub struct TableMetrics {
     name: String,
     /// For Prometheus. Tables without counters of their own share them.
     counters: Arc<Counters>,
+    /// They are shared in the same way.
+    pub commands: Arc<TableCommands>,
     outcomes: [AtomicU64; Outcome::ALL.len()],
     /// The latencies of operations that only read.
     pub reads: Histogram,
@@ -179,7 +184,14 @@ impl Operations {
                 )
             })
         });
-        Self { registry: registry.clone(), tables: RwLock::default(), in_flight, seconds }
+        Self {
+            registry: registry.clone(),
+            tables: RwLock::default(),
+            scripts: CallsByName::of_scripts(registry),
+            clients: CallsByName::of_clients(registry),
+            in_flight,
+            seconds,
+        }
     }
 
     /// Counts an operation as in flight.
@@ -216,14 +228,16 @@ impl Operations {
         if let Some(known) = tables.get(name) {
             return Arc::clone(known);
         }
-        let counters = if tables.len() < MAX_EXPORTED_TABLES || name == OTHER_TABLES {
-            Arc::new(self.register(name))
+        let (counters, commands) = if tables.len() < MAX_EXPORTED_TABLES || name == OTHER_TABLES {
+            (Arc::new(self.register(name)), Arc::new(TableCommands::new(&self.registry, name)))
         } else {
-            Arc::clone(&self.add(tables, OTHER_TABLES).counters)
+            let others = self.add(tables, OTHER_TABLES);
+            (Arc::clone(&others.counters), Arc::clone(&others.commands))
         };
         let table = Arc::new(TableMetrics {
             name: name.to_owned(),
             counters,
+            commands,
             outcomes: Default::default(),
             reads: Histogram::default(),
             writes: Histogram::default(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
@@ -65,6 +66,19 @@ impl Registry {
     ) {
         let series = Box::new(move |encoder: MetricEncoder<'_>| ConstCounter::new(count()).encode(encoder));
         self.add(name, help, MetricType::Counter, labels, series);
+    }
+
+    /// The same for a counter of seconds.
+    pub fn seconds_fn(
+        &self,
+        name: &'static str,
+        help: &'static str,
+        labels: &[(&'static str, &str)],
+        time: impl Fn() -> Duration + Send + Sync + 'static,
+    ) {
+        let series =
+            move |encoder: MetricEncoder<'_>| ConstCounter::new(time().as_secs_f64()).encode(encoder);
+        self.add(name, help, MetricType::Counter, labels, Box::new(series));
     }
 
     /// Registers a gauge that is evaluated for each scrape. The limits of [`Self::counter_fn`]

@@ -215,7 +215,7 @@ impl Group {
             let saved = self.saved_revision.load(Ordering::Acquire);
             surplus = trim_saved(self.group, up_to, saved, max_unsaved_bytes, &progress, &*self.engine)?;
         }
-        let Some(up_to) = surplus.filter(|up_to| *up_to > progress.history_from) else { return Ok(()) };
+        let Some(up_to) = surplus.filter(|up_to| progress.has_history_up_to(*up_to)) else { return Ok(()) };
         let trim = command::Command::TrimHistory(TrimHistory { up_to });
         self.propose(trim, None).await.map(|_| ())
     }

@@ -49,6 +49,7 @@ pub(super) struct NewEntry {
     pub rest: Vec<QueuedProposal>,
     /// The size of its effects. Small writes can have large ones.
     pub effect_bytes: usize,
+    has_messages: bool,
     /// The memory of large effects and responses.
     pub memory: Option<Reservation>,
 }
@@ -92,9 +93,11 @@ impl Evaluation {
     }
 
     /// Whether followers may apply an entry some tens of milliseconds late. Watches would wait for that, and so
-    /// would commands such as a split.
+    /// would subscribers, and commands such as a split.
     pub(super) fn followers_may_lag(&self, entry: &NewEntry) -> bool {
-        (1..=MAX_LAGGING_EFFECT_BYTES).contains(&entry.effect_bytes) && !self.applied.is_watchable()
+        (1..=MAX_LAGGING_EFFECT_BYTES).contains(&entry.effect_bytes)
+            && !entry.has_messages
+            && !self.applied.is_watchable()
     }
 
     /// Forgets the entries in flight, and releases the pinned state.
@@ -135,6 +138,7 @@ impl Evaluation {
             memory: None,
             rest: Vec::new(),
             effect_bytes: 0,
+            has_messages: false,
         })
     }
 
@@ -249,6 +253,7 @@ impl NewEntry {
                 Err(interruption) => writes.remove(responses.len()).respond(not_done(&interruption)),
             }
         }
+        let has_messages = !entry.effects.messages.is_empty();
         let effects = Command { command: Some(command::Command::Effects(entry.effects)) };
         Self {
             batch: CommandBatch { clock_ms: entry.clock_ms, commands: vec![effects] },
@@ -256,6 +261,7 @@ impl NewEntry {
             memory,
             rest,
             effect_bytes: entry.size.logged,
+            has_messages,
         }
     }
 }
@@ -274,8 +280,10 @@ impl Job {
     /// The effects are still private, so a bug in a command need not stop the partition.
     fn run(&mut self) -> std::thread::Result<Result<EvaluatedEntry, Interruption>> {
         let began = clock::now();
+        let services = self.writes.iter().rev().find_map(|write| write.services.as_ref());
         let host = Host {
-            scripts: self.writes.iter().rev().find_map(|write| write.scripts.as_deref()),
+            scripts: services.and_then(|services| services.scripts.as_deref()),
+            subscribers: services.map(|services| &*services.subscribers),
             removals: &self.applied.removals(),
             random: &runtime::random_u64,
             elapsed: &|| began.elapsed(),

@@ -18,8 +18,10 @@ use crate::config::LiveConfig;
 use crate::memory::Pools;
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
+use crate::observability::metrics::Registry;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::Traces;
+use crate::pub_sub::Channels;
 use crate::raft::network::tests::node::cluster;
 use crate::router::operations::Parts;
 use crate::router::{Context, Limits, Router};
@@ -58,6 +60,11 @@ pub(super) fn router_of(
         slow: Arc::new(SlowOperations::new(None, metrics.registry(), WallClock::default())),
         traces: Arc::new(Traces::start(None, "node", metrics.registry()).unwrap()),
         metrics,
+        subscribers: Channels::new(
+            AccessControl::new(SecurityMode::Open),
+            Arc::default(),
+            &Registry::default(),
+        ),
         scripts: Scripts::new(LiveConfig::with_defaults(), None, Pools::default(), 32 << 20),
     })
 }

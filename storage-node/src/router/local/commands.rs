@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use placement::empty_key::stored_key;
 use prost::Message;
 use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason};
 use proto::{OperationKind, ResultKind};
@@ -29,6 +30,7 @@ use super::single_key::SingleKey;
 use super::{LocalError, PendingResult, write_result};
 use crate::admission::Permit;
 use crate::memory::{Purpose, UserId};
+use crate::raft::proposals::CommandServices;
 use crate::raft::{Group, ReadOutcome};
 use crate::router::Router;
 use crate::router::operations::deadline_exceeded;
@@ -73,6 +75,7 @@ pub(super) fn begin(
     let writes = request.environment.as_ref().is_some_and(|environment| environment.writes);
     let group = Arc::clone(group);
     let scripts = Arc::clone(router.scripts());
+    let subscribers = Arc::clone(&router.parts.subscribers);
     let permit = permit.clone();
     async move {
         let awaited_keys = awaited_keys(&request);
@@ -107,8 +110,9 @@ pub(super) fn begin(
                 }
                 group.operations.count_commands(&owned, &request.commands, request.encoded_len());
                 let write = WriteRequest::Operation { operation: OperationKind::Execute(request), no_space };
+                let services = CommandServices { scripts: scripts.engine(), subscribers };
                 let response =
-                    group.propose_with_scripts(write.into(), permit.pending_write(), scripts.engine());
+                    group.propose_with_services(write.into(), permit.pending_write(), Some(services));
                 match write_result(response, deadline).await {
                     // It has only extended a TTL.
                     Err(LocalError::Failed(failure))
@@ -151,7 +155,9 @@ pub(super) fn read_at_once(group: &Group, request: &ExecuteRequest) -> Option<Re
 /// The keys of a single blocking command.
 fn awaited_keys(request: &ExecuteRequest) -> Vec<Bytes> {
     match &request.commands[..] {
-        [line] if request.blocked_since_ms > 0 => execution::keys_of(&line.words).cloned().collect(),
+        [line] if request.blocked_since_ms > 0 => {
+            execution::keys_of(&line.words).cloned().map(stored_key).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -224,6 +230,7 @@ async fn read_on_thread(
         let began = clock::now();
         let host = Host {
             scripts: None,
+            subscribers: None,
             removals: &removals,
             random: &runtime::random_u64,
             elapsed: &|| began.elapsed(),
@@ -249,7 +256,14 @@ fn try_read(
     let (clocks, removals) = (Clocks { partition_ms, leader_ms }, group.applied().removals());
     let began = clock::now();
     let (elapsed, max_time) = (&|| began.elapsed(), MAX_READ_TIME_WITHOUT_BLOCKING);
-    let host = Host { scripts: None, removals: &removals, random: &runtime::random_u64, elapsed, max_time };
+    let host = Host {
+        scripts: None,
+        subscribers: None,
+        removals: &removals,
+        random: &runtime::random_u64,
+        elapsed,
+        max_time,
+    };
     while_owned(
         group,
         |owned| before == Some(*owned),

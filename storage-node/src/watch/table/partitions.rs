@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use placement::{Partition, PartitionId, Role, Table};
 use proto::failure;
 use proto::v1::Failure;
@@ -12,8 +13,10 @@ use state_machine::watch::resume_token;
 use super::{PartitionState, Source, Watch, restart_needed};
 use crate::raft::Group;
 use crate::raft::health::Health;
+use crate::seams::clock;
+use crate::watch::Subject;
 use crate::watch::partition_watch::{PartitionWatch, WatchedPartition};
-use crate::watch::remote::{RemoteWatch, RemoteWatchRequest};
+use crate::watch::remote::{self, RemoteWatch, RemoteWatchRequest};
 
 /// How often to wait for the replica on this node to receive the table's settings.
 const MAX_WAITS_FOR_SETTINGS: usize = 10;
@@ -51,7 +54,7 @@ impl Watch {
             self.delayed.insert(partition);
             return false;
         }
-        if let Some(group) = replica.as_ref().filter(|group| !group.applied().is_watchable())
+        if let Some(group) = replica.as_ref().filter(|group| !watched.is_recorded_by(group))
             && attempts < MAX_WAITS_FOR_SETTINGS
             && !group.is_leader()
         {
@@ -59,7 +62,7 @@ impl Watch {
             self.delayed.insert(partition);
             return false;
         }
-        if let Some(group) = replica.filter(|group| group.applied().is_watchable()) {
+        if let Some(group) = replica.filter(|group| watched.is_recorded_by(group)) {
             let mut local = PartitionWatch::new(watched, group, &self.signal, positions);
             if let Some(from) = items_from {
                 local = local.with_items(from);
@@ -94,14 +97,16 @@ impl Watch {
         let Some(table) = map.map().tables.get(&self.table.id) else {
             return Err(failure::unknown_table(self.table.name.as_str()));
         };
-        if configured_retention(map.settings(table.id).history.as_ref()).is_none() {
+        if self.subject == Subject::Changes
+            && configured_retention(map.settings(table.id).history.as_ref()).is_none()
+        {
             return Err(failure::no_history(table.name.as_str()));
         }
         let partitions = map.map().partitions_of(table.id);
         let same = |partition: &&Partition| {
             self.partitions
                 .get(&partition.id)
-                .is_some_and(|state| state.partition == watched_partition(table, partition))
+                .is_some_and(|state| state.partition == watched_partition(table, partition, self.subject))
         };
         if partitions.len() == self.partitions.len() && partitions.iter().all(same) {
             return Ok(());
@@ -117,7 +122,7 @@ impl Watch {
         }
         let mut updated = BTreeMap::new();
         for partition in partitions {
-            let watched = watched_partition(table, partition);
+            let watched = watched_partition(table, partition, self.subject);
             let state = match self.partitions.remove(&partition.id) {
                 Some(state) if state.partition == watched => state,
                 _ => {
@@ -132,6 +137,27 @@ impl Watch {
         Ok(())
     }
 
+    /// Does what an idle watch waits for. Otherwise a partition that always has events would starve the others.
+    pub(super) fn poll_other_partitions(&mut self) -> Result<(), Failure> {
+        if self.map.has_changed().unwrap_or(false) {
+            self.apply_map()?;
+        }
+        let now = clock::now();
+        let mut due = &self.signal.take().now_or_never().unwrap_or_default() - &self.delayed;
+        if !self.delayed.is_empty() && *self.retry_at.get_or_insert(now + super::RETRY_DELAY) <= now {
+            self.retry_at = None;
+            due.append(&mut self.delayed);
+        }
+        due.retain(|partition| !self.ready.contains(partition));
+        self.ready.extend(due);
+        if now > self.next_progress + self.progress_interval {
+            self.progress_due = false;
+            self.next_progress = now + self.progress_interval;
+            self.check_contact()?;
+        }
+        Ok(())
+    }
+
     /// Detects replicas without contact to their leader: they send no events and do not know that
     /// they miss any. After two progress messages with the same such partition the watch ends, so
     /// that the client tries another node.
@@ -141,7 +167,10 @@ impl Watch {
             .iter()
             .filter(|(_, state)| match &state.source {
                 Source::Local(local) => !local.group().is_connected(),
-                Source::Remote(_) => false,
+                // A new stream may need longer than a short interval for its first response.
+                Source::Remote(remote) => {
+                    self.progress_interval > remote::PROGRESS_INTERVAL && !remote.is_connected()
+                }
                 Source::Detached(..) => true,
             })
             .map(|(partition, _)| *partition)
@@ -151,7 +180,7 @@ impl Watch {
         match still {
             Some(partition) => {
                 let message = format!(
-                    "the replica of partition {partition} on this node has no contact with its leader: use another node"
+                    "this node has no contact with the leader of partition {partition}: use another node"
                 );
                 Err(failure::not_ready(message))
             }
@@ -160,11 +189,12 @@ impl Watch {
     }
 }
 
-pub(super) fn watched_partition(table: &Table, partition: &Partition) -> WatchedPartition {
+pub(super) fn watched_partition(table: &Table, partition: &Partition, subject: Subject) -> WatchedPartition {
     WatchedPartition {
         id: partition.id,
         table: table.id,
         bucket_count: table.buckets,
         buckets: partition.buckets,
+        subject,
     }
 }

@@ -51,11 +51,7 @@ fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
     };
     let mut restored = RestoredChanges::default();
     for kind in changes {
-        let set = ChangeSet {
-            clock_ms: 1,
-            entry_end: 1,
-            changes: vec![StoredChange { revision: 1, kind: kind.clone() }],
-        };
+        let set = ChangeSet { clock_ms: 1, entry_end: 1, changes: vec![StoredChange::new(1, kind.clone())] };
         let saved = saved_change(&ChangeRef::new(BUCKET, Arc::new(set), 0).unwrap()).unwrap();
         restored.add(BackupChange::decode(&saved.encode_to_vec()[..]).unwrap(), &owned, &restore);
     }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use placement::Bucket;
 use proto::v1::effects::Base;
 use proto::v1::item_write::Kind;
-use proto::v1::{ClearBuckets, ContentKind, Effects, ItemWrite};
+use proto::v1::{
+    ChannelMessage, ClearBuckets, ContentKind, Effects, ItemWrite, MessagePosition, MessageWrite,
+};
 
 use super::command_result::CommandResult;
 use super::indexes::{PartitionView, Replacement};
@@ -37,7 +39,8 @@ impl PartitionState {
         };
         let revisions = self.progress.counter..=self.progress.counter.saturating_add(u32::MAX.into());
         let is_next = revisions.contains(&effects.counter)
-            && effects.writes.iter().all(|write| write.revision <= effects.counter);
+            && effects.writes.iter().all(|write| write.revision <= effects.counter)
+            && effects.messages.iter().all(|write| self.owns_message(write, effects.counter));
         let buckets: Option<Vec<Bucket>> =
             effects.writes.iter().map(|write| self.descriptor.bucket_of(&write.key)).collect();
         let Some(buckets) = buckets.filter(|_| has_base && is_next) else {
@@ -50,6 +53,7 @@ impl PartitionState {
             }
             collections.extend(self.apply_write(write, bucket, state)?);
         }
+        effects.messages.into_iter().for_each(|write| self.apply_message(write));
         if let Some(clear) = &effects.clear {
             self.apply_clear(clear, effects.counter);
         }
@@ -62,6 +66,24 @@ impl PartitionState {
         self.progress.counter = effects.counter;
         self.progress.last_effects = effects.id;
         Ok(Some(CommandResult::EffectsApplied(collections)))
+    }
+
+    /// Whether a message is in a bucket of this partition, and has a revision of its entry.
+    fn owns_message(&self, write: &MessageWrite, counter: u64) -> bool {
+        let MessagePosition { bucket, revision } = write.position.unwrap_or_default();
+        u16::try_from(bucket).is_ok_and(|bucket| self.descriptor.buckets.contains(Bucket(bucket)))
+            && revision > self.progress.counter
+            && revision <= counter
+    }
+
+    fn apply_message(&mut self, write: MessageWrite) {
+        let MessagePosition { bucket, revision } = write.position.unwrap_or_default();
+        let ChannelMessage { channel, payload, is_shard } = write.message.unwrap_or_default();
+        // A queued message must not keep the whole entry.
+        let [channel, payload] = [channel, payload].map(|bytes| Bytes::copy_from_slice(&bytes));
+        let kind = ChangeKind::Message(ChannelMessage { channel, payload, is_shard });
+        self.history.record(Bucket(bucket as u16), StoredChange::new(revision, kind));
+        self.progress.last_message = self.progress.last_message.max(revision);
     }
 
     /// For a collection, returns its key and its [`wake_count`].
@@ -160,7 +182,8 @@ impl PartitionState {
             Some(item) => ChangeKind::Put { key, item, before, pages },
             None => ChangeKind::Removed { key, expired: write.kind() == Kind::Expire, before },
         };
-        self.history.record(bucket, StoredChange { revision: write.revision, kind });
+        let redis_events = write.redis_events.clone();
+        self.history.record(bucket, StoredChange { revision: write.revision, kind, redis_events });
     }
 
     fn apply_clear(&mut self, clear: &ClearBuckets, revision: u64) {
@@ -168,7 +191,7 @@ impl PartitionState {
         let range = clear.first_bucket..=clear.last_bucket;
         let mut occupied = Vec::new();
         for bucket in self.descriptor.buckets.iter().filter(|bucket| range.contains(&bucket.0.into())) {
-            self.history.record(bucket, StoredChange { revision, kind: ChangeKind::Cleared });
+            self.history.record(bucket, StoredChange::new(revision, ChangeKind::Cleared));
             if clear.occupied.binary_search(&bucket.0.into()).is_err() {
                 continue;
             }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use commands::scripts::ScriptEngine;
 use placement::Bucket;
+use proto::v1::PubSubChannel;
 
 pub use self::draft::EffectSize;
 pub use self::evaluator::{Bounds, EvaluatedEntry, Evaluator, PinnedPartition};
@@ -22,7 +23,7 @@ pub use self::meter::{
 };
 pub use self::proposal::{Proposal, WriteRequest};
 pub use self::redis::{WATCH, describe, find, has_script, keys_of, read};
-pub use self::redis_store::kind_of;
+pub use self::redis_store::{CHANNEL_OVERHEAD_BYTES, kind_of};
 pub use self::store::GROWTH_ALLOWANCE_BYTES;
 use super::descriptor::Descriptor;
 use super::read::Clocks;
@@ -46,12 +47,20 @@ mod transaction;
 pub struct Host<'a> {
     /// None: scripts are disabled.
     pub scripts: Option<&'a dyn ScriptEngine>,
+    /// None: there are no subscribers.
+    pub subscribers: Option<&'a dyn Subscribers>,
     pub removals: &'a Removals,
     pub random: &'a dyn Fn() -> u64,
     /// For how long the thread has worked.
     pub elapsed: &'a dyn Fn() -> Duration,
     /// After this time it begins no further command or transaction.
     pub max_time: Duration,
+}
+
+/// Knows the subscribers on all nodes.
+pub trait Subscribers: Send + Sync {
+    /// The number of subscriptions that match a channel. Adds the steps of their patterns to `steps`.
+    fn count(&self, channel: &PubSubChannel, steps: &mut usize) -> u64;
 }
 
 impl Host<'_> {

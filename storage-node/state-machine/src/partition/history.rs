@@ -20,7 +20,7 @@ use proto::v1::{HistoryFloor, HistoryFloors, HistorySettings, TableSettings};
 
 use super::descriptor::Descriptor;
 use super::progress::Progress;
-use crate::change::{ChangeSet, StoredChange};
+use crate::change::{ChangeKind, ChangeSet, StoredChange};
 use crate::engine::{Changes, StateError, StateResult, StateView};
 use crate::keys::{self, GroupRecord};
 
@@ -47,6 +47,11 @@ pub const DEFAULT_RETENTION: Retention = Retention {
     bytes: HistorySettings::DEFAULT_KEEP_BYTES,
     before: false,
 };
+
+/// A history that has only messages is trimmed to the first size once it exceeds the second. Frequent range
+/// deletions would slow down reads.
+const KEPT_MESSAGES: Retention = Retention { time: Duration::from_secs(60), bytes: 16 << 20, before: false };
+const MAX_MESSAGES: Retention = Retention { time: Duration::from_secs(600), bytes: 48 << 20, before: false };
 
 /// The changes of one entry to one bucket, on their way to watchers.
 #[derive(Debug, Clone)]
@@ -167,15 +172,17 @@ impl History {
         self.records_renewals = has_continuous_backup(settings);
     }
 
-    /// Records a change of the entry that is being applied.
+    /// Records a change of the entry that is being applied. Messages are kept in all tables.
     pub fn record(&mut self, bucket: Bucket, change: StoredChange) {
-        if self.is_on() {
+        if self.is_on() || matches!(change.kind, ChangeKind::Message(_)) {
             self.entry.push((bucket, change));
         }
     }
 
     /// Turns the changes of the entry into records.
     pub fn end_entry(&mut self, descriptor: &Descriptor, progress: &mut Progress, changes: &mut Changes) {
+        // Effects list their writes and their messages separately.
+        self.entry.sort_by_key(|(_, change)| change.revision);
         let Some(entry_end) = self.entry.last().map(|(_, change)| change.revision) else { return };
         let clock_ms = progress.clock_ms;
         let mut sets: BTreeMap<Bucket, Vec<StoredChange>> = BTreeMap::new();
@@ -214,7 +221,7 @@ impl History {
         changes: &mut Changes,
     ) {
         let up_to = up_to.min(progress.counter);
-        if up_to <= progress.history_from {
+        if !progress.has_history_up_to(up_to) {
             return;
         }
         for bucket in descriptor.buckets.iter() {
@@ -226,7 +233,8 @@ impl History {
         if self.last_mark.0 <= up_to {
             self.last_mark = Default::default();
         }
-        progress.history_from = up_to;
+        progress.history_from = progress.history_from.max(up_to);
+        progress.messages_from = progress.messages_from.max(up_to.min(progress.last_message));
         if !self.floors.is_empty() {
             let floors = std::mem::take(&mut self.floors);
             self.set_floors(floors, up_to, changes);
@@ -331,7 +339,11 @@ pub fn trim_revision(
     now_ms: u64,
     state: &dyn StateView,
 ) -> StateResult<Option<u64>> {
-    let Some(retention) = retention else { return Ok(None) };
+    let Some(retention) = retention else {
+        let surplus = |retention| trim_revision(group, Some(retention), progress, now_ms, state);
+        let is_due = progress.last_message > progress.messages_from && surplus(MAX_MESSAGES)?.is_some();
+        return if is_due { surplus(KEPT_MESSAGES) } else { Ok(None) };
+    };
     let before_ms = now_ms.saturating_sub(u64::try_from(retention.time.as_millis()).unwrap_or(u64::MAX));
     let mut surplus = None;
     let mut walk = state.iterate(&keys::history_marks_of(group), false)?;

@@ -86,7 +86,8 @@ impl Overlay {
     /// Records the pending removals.
     pub fn record_removals(&self, removals: &Removals, revision: u64) {
         if !self.cleared.is_empty() {
-            removals.record_all(revision);
+            // A clear has its own revision. It removes a key that was absent only after a write in between.
+            removals.record_all(revision.saturating_sub(1));
         }
         let removed = self.pending.iter().filter(|(_, pending)| pending.item.is_none());
         removed.for_each(|(key, _)| removals.record(key, revision));

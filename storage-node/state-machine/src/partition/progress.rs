@@ -3,6 +3,7 @@
 //! ```text
 //! format u8 (1) │ applied? u8 │ term u64 │ index u64 │ clock u64 │ counter u64 │ session watermark u64
 //!               │ history from u64 │ history bytes u64 │ last effects u64 │ has pages or deadlines? u8
+//!               │ last message u64 │ messages from u64
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -13,7 +14,7 @@ use crate::engine::{StateError, StateResult, StateView};
 use crate::keys::{self, GroupRecord};
 
 const FORMAT: u8 = 1;
-const LENGTH: usize = 3 + 8 * 8;
+const LENGTH: usize = 3 + 10 * 8;
 
 /// The progress of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -35,6 +36,10 @@ pub struct Progress {
     pub last_effects: u64,
     /// Whether an item has ever had pages or a deadline. Until then, a put need not read the item that it replaces.
     pub has_pages_or_deadlines: bool,
+    /// The revision of the last published message.
+    pub last_message: u64,
+    /// The history has all messages after this revision, even if it keeps no changes.
+    pub messages_from: u64,
 }
 
 impl Progress {
@@ -60,6 +65,13 @@ impl Progress {
         self.session_watermark_ms = self.session_watermark_ms.max(other.session_watermark_ms);
         self.history_bytes = self.history_bytes.saturating_add(other.history_bytes);
         self.has_pages_or_deadlines |= other.has_pages_or_deadlines;
+        self.last_message = self.last_message.max(other.last_message);
+        self.messages_from = self.messages_from.max(other.messages_from);
+    }
+
+    /// Whether the history may have changes or messages up to this revision.
+    pub fn has_history_up_to(&self, revision: u64) -> bool {
+        revision > self.history_from || revision.min(self.last_message) > self.messages_from
     }
 
     pub fn encode(&self) -> Bytes {
@@ -76,6 +88,8 @@ impl Progress {
         out.put_u64(self.history_bytes);
         out.put_u64(self.last_effects);
         out.put_u8(self.has_pages_or_deadlines.into());
+        out.put_u64(self.last_message);
+        out.put_u64(self.messages_from);
         out.freeze()
     }
 
@@ -99,6 +113,8 @@ impl Progress {
             history_bytes: bytes.get_u64(),
             last_effects: bytes.get_u64(),
             has_pages_or_deadlines: bytes.get_u8() != 0,
+            last_message: bytes.get_u64(),
+            messages_from: bytes.get_u64(),
         })
     }
 }
@@ -118,6 +134,8 @@ mod tests {
             history_bytes: 8,
             last_effects: 9,
             has_pages_or_deadlines: true,
+            last_message: 12,
+            messages_from: 11,
         };
         let bytes = progress.encode();
         assert_eq!(bytes.len(), LENGTH);

@@ -139,7 +139,7 @@ pub fn count_items(
     (max_items, max_bytes): (u64, u64),
     clock_ms: u64,
 ) -> StateResult<ScanPage> {
-    let mut count = 0;
+    let mut page = ScanPage::default();
     let mut bytes = 0;
     for range in item_ranges(descriptor).filter_map(|range| range.starting_at(position)) {
         let mut items = state.iterate(&range, false)?;
@@ -148,17 +148,19 @@ pub fn count_items(
             let (_, expires_at_ms) =
                 StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;
             if !item::is_due(expires_at_ms, clock_ms) && descriptor.includes(key) {
-                if (max_items > 0 && count >= max_items) || (max_bytes > 0 && bytes >= max_bytes) {
+                if (max_items > 0 && page.count >= max_items) || (max_bytes > 0 && bytes >= max_bytes) {
                     let last_examined_key = Bytes::copy_from_slice(record);
-                    return Ok(ScanPage { count, more: true, last_examined_key, ..ScanPage::default() });
+                    return Ok(ScanPage { more: true, last_examined_key, ..page });
                 }
-                count += 1;
+                page.count += 1;
+                page.expiring_count += u64::from(expires_at_ms > 0);
+                page.deadline_sum_ms += expires_at_ms as f64;
             }
             bytes += (record.len() + value.len()) as u64;
             items.advance()?;
         }
     }
-    Ok(ScanPage { count, ..ScanPage::default() })
+    Ok(page)
 }
 
 /// Counts the first items, and estimates the others by the sizes of their files. Then `more` is set.

@@ -32,6 +32,7 @@ impl PartitionState {
         scripts: Option<&dyn ScriptEngine>,
     ) -> EvaluatedEntry {
         let host = Host {
+            subscribers: None,
             scripts,
             removals: &self.removals,
             random: &|| now_ms,

@@ -6,6 +6,8 @@ use proto::failure;
 use proto::v1::interest::Which;
 use proto::v1::{Failure, Interest as Wire, Limit};
 
+use crate::change::ChangeKind;
+
 /// A selection of keys in a table. Changes are matched once per distinct interest, however many
 /// watches have it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -16,6 +18,8 @@ pub enum Interest {
     Prefix(Bytes),
     /// Keys from the first (included) to the second (excluded). An empty second key means no end.
     Range(Bytes, Bytes),
+    /// No keys, but the messages of scripts and transactions.
+    Messages,
 }
 
 impl Interest {
@@ -55,6 +59,16 @@ impl Interest {
             Self::Key(this) => this == key,
             Self::Prefix(prefix) => key.starts_with(prefix),
             Self::Range(start, end) => start <= key && (end.is_empty() || key < &end[..]),
+            Self::Messages => false,
+        }
+    }
+
+    /// Whether a change is selected. A clear concerns all keys.
+    pub fn selects(&self, change: &ChangeKind) -> bool {
+        match change {
+            ChangeKind::Put { key, .. } | ChangeKind::Removed { key, .. } => self.matches(key),
+            ChangeKind::Cleared => *self != Self::Messages,
+            ChangeKind::Message(_) => *self == Self::Messages,
         }
     }
 
@@ -64,6 +78,7 @@ impl Interest {
             Self::Key(key) => (key.clone(), [key, &[0][..]].concat().into()),
             Self::Prefix(prefix) => (prefix.clone(), after_prefix(prefix)),
             Self::Range(start, end) => (start.clone(), end.clone()),
+            Self::Messages => Default::default(),
         }
     }
 }

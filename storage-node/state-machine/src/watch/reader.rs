@@ -62,7 +62,10 @@ pub fn read(
     let progress = Progress::read(view, group)?;
     let floors = floors_of(group, view)?;
     for run in positions {
-        let oldest = progress.history_from.max(Floor::missing_up_to(&floors, run.buckets));
+        let oldest = match interests {
+            [Interest::Messages] => progress.messages_from,
+            _ => progress.history_from.max(Floor::missing_up_to(&floors, run.buckets)),
+        };
         if run.after < oldest {
             return Err(HistoryError::Compacted { wanted: run.after, oldest });
         }
@@ -83,10 +86,12 @@ pub fn read(
         }
         last = current.revision();
         let size = current.change().map_or(0, crate::change::StoredChange::size);
-        let key = current.change().and_then(|change| change.key());
         // Each interest is compared with the key.
         scanned_bytes += size + interests.len();
-        if key.is_none_or(|key| interests.iter().any(|interest| interest.matches(key))) {
+        if current
+            .change()
+            .is_some_and(|change| interests.iter().any(|interest| interest.selects(&change.kind)))
+        {
             bytes += size;
             changes.push(current);
         }

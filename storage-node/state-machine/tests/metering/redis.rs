@@ -1,5 +1,8 @@
 //! Redis commands from their syntax in `syntax.txt`.
 
+use bytes::Bytes;
+use commands::Reply;
+use commands::memory::MemoryStore;
 use proto::OperationKind;
 use proto::v1::{CommandLine, ExecuteEnvironment, ExecuteRequest};
 use state_machine::partition::execution;
@@ -33,7 +36,7 @@ pub fn generators() -> Vec<Generator> {
 }
 
 /// A command of the user, or a transaction with several.
-pub fn request(lines: Vec<Vec<String>>) -> OperationKind {
+pub fn request(lines: Vec<Vec<Bytes>>) -> OperationKind {
     let environment = ExecuteEnvironment {
         any_keys: true,
         max_key_bytes: 4 << 10,
@@ -43,10 +46,9 @@ pub fn request(lines: Vec<Vec<String>>) -> OperationKind {
         writable: vec![OWN_PREFIX.into()],
         ..ExecuteEnvironment::default()
     };
-    let line = |words: Vec<String>| CommandLine { words: words.into_iter().map(Into::into).collect() };
     let request = ExecuteRequest {
         atomic: lines.len() > 1,
-        commands: lines.into_iter().map(line).collect(),
+        commands: lines.into_iter().map(|words| CommandLine { words }).collect(),
         must_advance: true,
         environment: Some(environment),
         ..ExecuteRequest::default()
@@ -54,12 +56,15 @@ pub fn request(lines: Vec<Vec<String>>) -> OperationKind {
     request.into()
 }
 
-pub fn expand(syntax: &str, arguments: &mut Arguments) -> Vec<String> {
+pub fn expand(syntax: &str, arguments: &mut Arguments) -> Vec<Bytes> {
     let mut words = Vec::new();
     // Every second part is in brackets.
     for (index, part) in syntax.split(['[', ']']).enumerate() {
         for _ in 0..if index % 2 == 1 { arguments.repetitions } else { 1 } {
-            words.extend(part.split_whitespace().map(|word| expand_word(word, arguments)));
+            words.extend(part.split_whitespace().map(|word| match word.strip_prefix("$=") {
+                Some(kind) => dump(kind, arguments),
+                None => expand_word(word, arguments).into(),
+            }));
         }
     }
     words
@@ -80,6 +85,21 @@ fn generator(syntax: String) -> Generator {
     }
 }
 
+fn dump(kind: &str, arguments: &mut Arguments) -> Bytes {
+    let syntax = match kind {
+        "S" => "set k $e",
+        "H" => "hset k [$e v]",
+        "L" => "rpush k [$e]",
+        "T" => "sadd k [$e]",
+        "Z" => "zadd k [1 $e]",
+        _ => "xadd k * [f $e]",
+    };
+    let mut store = MemoryStore::default();
+    store.run(MemoryStore::environment(None), &expand(syntax, arguments)).unwrap();
+    let Reply::Bulk(payload) = store.run_line("dump k") else { panic!("{syntax} has no dump") };
+    payload
+}
+
 fn expand_word(word: &str, arguments: &mut Arguments) -> String {
     let (before, rest) = match word.split_once('$') {
         None => return word.to_owned(),
@@ -90,7 +110,7 @@ fn expand_word(word: &str, arguments: &mut Arguments) -> String {
     let (name, rest) = rest.split_at(1);
     let shape = arguments.shape;
     let value = match name {
-        "S" | "H" | "L" | "T" | "Z" | "X" | "N" => shape.key(name),
+        "S" | "H" | "L" | "T" | "Z" | "X" | "N" | "Y" => shape.key(name),
         "D" => arguments.new_key(),
         "O" => format!("{OTHER_PREFIX}{}", if rest.is_empty() { "0" } else { "" }),
         "e" => arguments.new_element(),

@@ -131,8 +131,10 @@ impl Table {
             );
         }
         transactions.push(vec![
-            [line("set $S"), vec![shape.document()], line("PX 1000")].concat(),
+            [line("set $S"), vec![shape.document().into()], line("PX 1000")].concat(),
             line("set $N 1"),
+            [line("pfadd $Y"), (0..shape.elements()).map(|number| number.to_string().into()).collect()]
+                .concat(),
             line("xadd $X 1-* f v"),
             line("xgroup create $X $g 0"),
             line(&format!("xreadgroup GROUP $g $g COUNT {} STREAMS $X >", shape.elements().div_ceil(2))),

@@ -24,7 +24,8 @@ const MAX_LINE_BYTES: u64 = 64 << 10;
 /// A connection to a database.
 pub struct RedisConnection {
     name: String,
-    pub database: u64,
+    /// The database in the URL.
+    pub database: Option<u64>,
     stream: BufReader<Box<dyn Stream>>,
 }
 
@@ -48,8 +49,8 @@ impl RedisConnection {
         let host = url.host_str().unwrap_or_default();
         let name = format!("Redis at {host}:{}", url.port().unwrap_or(DEFAULT_PORT));
         let database = match url.path().trim_matches('/') {
-            "" => Ok(0),
-            number => number.parse::<u64>(),
+            "" => Ok(None),
+            number => number.parse::<u64>().map(Some),
         };
         // The path can be the rest of a password with a slash.
         let database =
@@ -60,7 +61,7 @@ impl RedisConnection {
                 if is_encrypted { Box::new(encrypt(stream, host)?) } else { Box::new(stream) };
             let mut connection = Self { name: name.clone(), database, stream: BufReader::new(stream) };
             connection.authenticate(&url)?;
-            connection.call(&[b"SELECT", database.to_string().as_bytes()])?;
+            connection.select(database.unwrap_or(0))?;
             io::Result::Ok(connection)
         };
         // Not as the source of the error: a connection that the server closes would count as a closed
@@ -71,6 +72,10 @@ impl RedisConnection {
     /// The name of the server for messages.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    pub fn select(&mut self, database: u64) -> io::Result<()> {
+        self.call(&[b"SELECT", database.to_string().as_bytes()])
     }
 
     /// Sends commands.

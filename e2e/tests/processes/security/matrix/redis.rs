@@ -14,8 +14,8 @@ const RIGHTS: &[(Level, &str)] = &[
     (Level::Nothing, "auth unknown wrong\nquit\nreset"),
     (
         Level::Inspect,
-        "acl whoami\nasking\nclient id\ncluster info\ncommand count\nconfig get maxmemory\ndebug sleep 0\n\
-         discard\necho x\nexec\nflushall\nhello 2\ninfo\nmulti\nping\npunsubscribe\nreadonly\nreadwrite\nrole\n\
+        "acl whoami\nasking\nclient id\ncluster info\ncommand count\nconfig get maxmemory\nlatency latest\n\
+         discard\necho x\nexec\nslowlog len\nhello 2\ninfo\nmulti\nping\npunsubscribe\nreadonly\nreadwrite\nrole\n\
          pubsub numpat\nselect 0\nsunsubscribe\ntime\nunsubscribe\nunwatch\nwait 0 0",
     ),
     (

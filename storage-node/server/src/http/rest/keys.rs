@@ -253,7 +253,9 @@ async fn put(api: &Api, parts: &Parts, body: Body, key: Bytes, query: &Query) ->
         let done = api.run(ModifyRequest { table, key, change, retry, ..ModifyRequest::default() }).await?;
         (done.applied, done.version)
     } else {
-        let done = api.run(PutRequest { table, key, value, condition, ttl_ms, content, retry }).await?;
+        let done = api
+            .run(PutRequest { expires_at_ms: 0, table, key, value, condition, ttl_ms, content, retry })
+            .await?;
         (done.applied, done.version)
     };
     if !applied {

@@ -24,10 +24,13 @@ const REPETITIONS: [usize; 5] = [0, 1, 2, 1_000, 10_000];
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 
 /// Commands with the options that their declarations do not name.
-const WITH_OPTIONS: [&str; 13] = [
+const WITH_OPTIONS: [&str; 16] = [
     "client list id",
     "client list type",
+    "client tracking on bcast prefix",
+    "client tracking on redirect",
     "command getkeys mget",
+    "config set notify-keyspace-events",
     "hello 3",
     "hello 3 setname",
     "info keyspace",
@@ -40,8 +43,19 @@ const WITH_OPTIONS: [&str; 13] = [
     "scan 0 match own/* count",
 ];
 /// These replies have times, ids of connections, or statistics of the node.
-const VOLATILE: [&str; 8] =
-    ["client id", "client info", "client list", "hello", "hello 3", "hello 3 setname", "info", "time"];
+const VOLATILE: [&str; 11] = [
+    "client id",
+    "client info",
+    "client list",
+    "hello",
+    "hello 3",
+    "hello 3 setname",
+    "info",
+    "latency histogram",
+    "slowlog get",
+    "slowlog len",
+    "time",
+];
 
 /// A cluster of one node, on the thread of the test. Its user has the keys that begin with `own/`.
 struct Cluster {

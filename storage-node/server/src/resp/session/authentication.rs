@@ -106,6 +106,9 @@ impl Session {
         caller.user_name().clone_into(&mut self.registration.client.state.lock().user);
         self.server.operations = self.server.operations.with_caller(caller);
         self.is_permitted = false;
+        if let Some(tracking) = &mut self.tracking {
+            tracking.server = self.server.clone();
+        }
     }
 
     /// ACL WHOAMI

@@ -44,7 +44,7 @@ impl Session {
         match (checked, command.merge, timeout) {
             (Err(error), ..) => return self.refuse(error, out).await,
             (Ok(true), Some(merge), _) => self.batch.push_split(&spec, merge, &words),
-            (Ok(_), _, Some(timeout)) => return self.run_blocking(words, timeout, out).await,
+            (Ok(_), _, Some(timeout)) => return self.run_blocking(spec.name, words, timeout, out).await,
             (Ok(_), ..) => self.batch.push(command, words),
         }
         if self.reply_mode != ReplyMode::On {
@@ -60,21 +60,31 @@ impl Session {
     /// Executes the current batch.
     pub async fn execute_batch(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
         while !self.batch.is_empty() {
-            let target =
-                Target { operations: &self.server.operations, table: &self.table, version: self.version };
+            let target = Target {
+                operations: &self.server.operations,
+                table: &self.table,
+                version: self.version,
+                tracking: self.tracking.as_deref(),
+            };
             let round = out.run_command(pin!(self.batch.run_round(target, &self.memory))).await;
             if self.reply_mode == ReplyMode::On {
-                self.batch.write_replies(self.version, out).await?;
+                self.batch.write_replies(self.version, &mut self.recorder, out).await?;
             } else {
-                while self.batch.next_reply().is_some() {}
+                while self.batch.next_reply(Some(&mut self.recorder)).is_some() {}
             }
             round?;
         }
+        self.recorder.flush();
         Ok(())
     }
 
     pub(super) fn target(&self) -> Target<'_> {
-        Target { operations: &self.server.operations, table: &self.table, version: self.version }
+        Target {
+            operations: &self.server.operations,
+            table: &self.table,
+            version: self.version,
+            tracking: self.tracking.as_deref(),
+        }
     }
 
     /// Checks a command before any part of it is executed.
@@ -96,6 +106,7 @@ impl Session {
     /// Sends a blocking command until it has a reply. It is not sent again once its client has left.
     async fn run_blocking(
         &mut self,
+        command: &'static str,
         mut words: Request,
         timeout: Duration,
         out: &mut ReplyWriter<'_>,
@@ -106,7 +117,10 @@ impl Session {
         let blocked_since_ms = self.server.operations.node().clocks.wall_ms();
         self.registration.client.state.lock().is_blocked = true;
         let mut resent_commands = 0;
+        // The wait for an element is no latency.
+        let mut attempt_began;
         let reply = loop {
+            attempt_began = clock::now();
             let left = deadline.map_or(MAX_WAIT, |deadline| deadline.saturating_duration_since(clock::now()));
             let block_ms = left.min(MAX_WAIT).as_micros().div_ceil(1000) as u64;
             let request = || ExecuteRequest {
@@ -114,6 +128,7 @@ impl Session {
                 must_advance: true,
                 block_ms,
                 blocked_since_ms,
+                has_blocked: resent_commands > 0,
                 ..Default::default()
             };
             let response = out
@@ -126,12 +141,15 @@ impl Session {
                 Ok((None, Some(next))) => words = next.words,
             }
             resent_commands = 1;
-            if out.has_client_left() || self.stop.is_cancelled() {
+            self.write_invalidations(out.bytes);
+            out.flush(0).await?;
+            if self.closing || out.has_client_left() || self.stop.is_cancelled() {
                 self.closing = true;
                 return Ok(());
             }
         };
         self.registration.client.state.lock().is_blocked = false;
+        self.recorder.record(command, attempt_began.elapsed(), &reply);
         self.write_reply(reply, out.bytes);
         Ok(())
     }

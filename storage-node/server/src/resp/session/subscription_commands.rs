@@ -11,19 +11,19 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
 use proto::v1::{ListSubscriptionsRequest, PubSubChannel};
 use proto::{Right, failure};
-use storage_node::admission::pattern_pacer::{StepCount, TIME_SLICE_STEPS};
+use storage_node::admission::pattern_pacer::StepCount;
 use storage_node::security::access::Action;
 
 use super::Session;
 use crate::Operations;
 use crate::channels::{admit, publish};
+use crate::resp::command_batch::OPERATION_TIMEOUT;
 use crate::resp::errors::CommandError;
-use crate::resp::subscription_watch::SubscriptionWatch;
-use crate::resp::subscriptions::notifications::{Notifications, gets_notifications};
+use crate::resp::subscriptions::notifications::gets_notifications;
+use crate::resp::subscriptions::notifier::Notifier;
 use crate::resp::subscriptions::queue::MessageQueue;
-use crate::resp::subscriptions::{
-    SubscriptionKind, Subscriptions, message_reply, needs_read_right, subscription_bytes,
-};
+use crate::resp::subscriptions::{SubscriptionKind, Subscriptions, needs_read_right, subscription_bytes};
+use crate::resp::tracking::Tracking;
 
 /// The most subscriptions of a connection. Some libraries use one channel for each running job.
 const MAX_SUBSCRIPTIONS: usize = 100_000;
@@ -35,8 +35,6 @@ const MAX_NOTIFICATION_SUBSCRIPTIONS: usize = 1_000;
 const MAX_COUNTED_CHANNELS: usize = 1_000;
 /// The copies of a channel while its watch starts.
 const CHANNEL_COPIES: usize = 4;
-/// Messages are sent when they take this many bytes.
-const MESSAGE_BATCH_BYTES: usize = 64 << 10;
 
 impl Session {
     /// Whether the client has subscriptions.
@@ -63,9 +61,9 @@ impl Session {
         if kind == SubscriptionKind::Pattern {
             check_count("patterns", patterns + names.len(), MAX_PATTERNS)?;
         }
-        admit(&operations, names).await?;
-        for name in names.iter().filter(|name| needs_read_right(kind, name, &table)) {
-            check_right(&operations, &table, name, Right::Read)?;
+        let member = admit(&operations, names).await?;
+        for name in names.iter().filter(|name| needs_read_right(kind, name)) {
+            self.server.require(Action::Keys { table: &table, prefix: name, right: Right::Read })?;
         }
         let bytes = names.iter().map(|name| CHANNEL_COPIES * name.len() + subscription_bytes(kind)).sum();
         let _memory = self.memory.reserve(bytes).map_err(|_| failure::memory_limit_reached())?;
@@ -74,18 +72,35 @@ impl Session {
             SubscriptionKind::Pattern => parse_patterns(&operations, &table, &names).await?,
             SubscriptionKind::Channel | SubscriptionKind::Shard => Vec::new(),
         };
-        let extended = self.watch_notifications(&table, kind, &names, &patterns).await?;
         if !self.has_subscriptions() {
-            let (client, memory) = (&self.registration.client, self.memory.empty_reservation());
-            let queue = MessageQueue::new(operations.caller().clone(), memory, client.kill.clone());
-            self.subscriptions.start(operations.node(), client.id, table, queue);
+            let messages =
+                member.committed_messages.watch(&operations.context(OPERATION_TIMEOUT), &table).await?;
+            let client = &self.registration.client;
+            let queue = Arc::new(MessageQueue::new(
+                operations.caller().clone(),
+                self.memory.empty_reservation(),
+                client.kill.clone(),
+            ));
+            client.state.lock().queue = Arc::downgrade(&queue);
+            self.subscriptions.start(operations.node(), client.id, Arc::clone(&table), queue, messages);
         }
-        if let Err(error) = self.subscriptions.admit_patterns(operations.caller(), &patterns) {
-            self.release_unused(extended.is_some())?;
-            return Err(CommandError::new(error.to_string()));
-        }
-        if let Some(extended) = extended {
-            self.subscriptions.notifications = extended;
+        let notified: Vec<&Bytes> = names.iter().filter(|name| gets_notifications(kind, name)).collect();
+        let earlier = self
+            .subscriptions
+            .notifier
+            .as_ref()
+            .filter(|_| !notified.is_empty())
+            .map(|notifier| notifier.subscriptions.clone());
+        let admitted = self.watch_notifications(table, &notified, &patterns).await.and_then(|()| {
+            let admitted = self.subscriptions.admit_patterns(operations.caller(), &patterns);
+            admitted.map_err(|error| CommandError::new(error.to_string()))
+        });
+        if let Err(error) = admitted {
+            if let Some(notifier) = self.subscriptions.notifier.as_mut().filter(|_| !notified.is_empty()) {
+                notifier.subscriptions = earlier.unwrap_or_default();
+            }
+            self.release_unused(!notified.is_empty())?;
+            return Err(error);
         }
         let command = ["subscribe", "psubscribe", "ssubscribe"][kind as usize];
         let mut replies = Vec::with_capacity(names.len());
@@ -94,46 +109,39 @@ impl Session {
             replies.push(self.confirmation(command, kind, Some(name)));
         }
         self.record_subscriptions();
+        operations.node().channels.reports.flush().await;
         Ok(Reply::Each(replies))
     }
 
-    /// Extends the watch for those of the new subscriptions that get keyspace notifications. Returns all that it
-    /// covers, or `None` if it is unchanged.
+    /// Adds the subscriptions to keyspace notifications with these names. They are channels if there are no patterns.
     async fn watch_notifications(
         &mut self,
-        table: &Arc<str>,
-        kind: SubscriptionKind,
-        names: &[Bytes],
+        table: Arc<str>,
+        names: &[&Bytes],
         patterns: &[Pattern],
-    ) -> Result<Option<Notifications>, CommandError> {
-        let names: Vec<&Bytes> = names.iter().filter(|name| gets_notifications(kind, name, table)).collect();
+    ) -> Result<(), CommandError> {
         if names.is_empty() {
-            return Ok(None);
+            return Ok(());
         }
-        let mut extended = self.subscriptions.notifications.clone();
-        if kind == SubscriptionKind::Channel {
-            names.into_iter().for_each(|name| extended.add_channel(name.clone()));
+        let notifier = match &mut self.subscriptions.notifier {
+            Some(notifier) => notifier,
+            none => none.insert(Box::new(Notifier::new(self.server.clone(), table)?)),
+        };
+        if patterns.is_empty() {
+            names.iter().for_each(|name| notifier.subscriptions.add_channel(Bytes::clone(name)));
         }
-        for pattern in patterns.iter().filter(|pattern| gets_notifications(kind, pattern.source(), table)) {
-            extended.add_pattern(pattern.clone());
+        for pattern in
+            patterns.iter().filter(|pattern| gets_notifications(SubscriptionKind::Pattern, pattern.source()))
+        {
+            notifier.subscriptions.add_pattern(pattern.clone());
         }
         let what = "subscriptions to keyspace notifications";
-        check_count(what, extended.count(), MAX_NOTIFICATION_SUBSCRIPTIONS)?;
-        if let Some(watch) = &mut self.subscription_watch {
-            if let Err(failure) = watch.update(&extended) {
-                // The earlier subscriptions must not end silently.
-                self.closing |= watch.update(&self.subscriptions.notifications).is_err();
-                return Err(failure.into());
-            }
-        } else {
-            let watch = SubscriptionWatch::begin(self.server.clone(), Arc::clone(table), &extended).await;
-            self.subscription_watch = Some(watch?);
-        }
-        Ok(Some(extended))
+        check_count(what, notifier.subscriptions.count(), MAX_NOTIFICATION_SUBSCRIPTIONS)?;
+        Ok(notifier.start().await?)
     }
 
     /// UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE.
-    pub(super) fn unsubscribe(
+    pub(super) async fn unsubscribe(
         &mut self,
         words: &[Bytes],
         kind: SubscriptionKind,
@@ -149,14 +157,25 @@ impl Session {
         let (mut confirmations, mut changes_watch) = (Vec::with_capacity(names.len()), false);
         for name in names {
             self.subscriptions.remove(kind, &name);
-            changes_watch |= self.subscriptions.notifications.remove(kind, &name);
+            changes_watch |= self
+                .subscriptions
+                .notifier
+                .as_mut()
+                .is_some_and(|notifier| notifier.subscriptions.remove(kind, &name));
             confirmations.push(self.confirmation(command, kind, Some(name)));
         }
         // Publishers have counted this client as a receiver of these, and it expects none after the
         // confirmation.
         let queued = self.subscriptions.queue().map(MessageQueue::take_all).unwrap_or_default();
+        if self.subscriptions.has_gap() {
+            self.closing = true;
+            return Ok(Reply::Each(Vec::new()));
+        }
         self.release_unused(changes_watch)?;
-        Ok(Reply::Each(queued.into_iter().map(message_reply).chain(confirmations).collect()))
+        self.server.operations.node().channels.reports.flush().await;
+        Ok(Reply::Each(
+            queued.into_iter().map(|push| push.into_reply(self.version)).chain(confirmations).collect(),
+        ))
     }
 
     /// Reduces the queue and the watch to what the subscriptions need.
@@ -165,11 +184,10 @@ impl Session {
             self.forget_subscriptions();
         }
         self.record_subscriptions();
-        if self.subscriptions.notifications.count() == 0 {
-            self.subscription_watch = None;
-        } else if changes_watch
-            && let Some(watch) = &mut self.subscription_watch
-            && let Err(failure) = watch.update(&self.subscriptions.notifications)
+        self.subscriptions.notifier.take_if(|notifier| notifier.subscriptions.count() == 0);
+        if changes_watch
+            && let Some(notifier) = &mut self.subscriptions.notifier
+            && let Err(failure) = notifier.update()
         {
             self.closing = true;
             return Err(failure.into());
@@ -198,47 +216,17 @@ impl Session {
 
     pub(super) fn forget_subscriptions(&mut self) {
         self.subscriptions = Subscriptions::default();
-        self.subscription_watch = None;
         self.record_subscriptions();
     }
 
-    /// Waits for messages and keyspace notifications, and encodes them, up to a size limit. Cancel safe: none
-    /// is lost if the future is dropped. The connection ends if the caller has lost the right to a
-    /// subscription, as in Redis.
+    /// Waits for messages, keyspace notifications or invalidations, and encodes them. Cancel safe. The connection
+    /// ends if it may have missed one, or if the caller has lost the right to a subscription, as in Redis.
     pub async fn next_messages(&mut self, out: &mut BytesMut) {
-        let event = OptionFuture::from(self.subscription_watch.as_mut().map(SubscriptionWatch::next));
-        let received = tokio::select! {
-            waited = self.subscriptions.wait(self.server.operations.caller()) => waited.ok().map(|()| None),
-            Some(event) = event => event.ok().map(Some),
-        };
-        let Some(event) = received else {
-            self.closing = true;
-            return;
-        };
-        if let (Some(event), Some(watch)) = (event, &mut self.subscription_watch) {
-            let notifications = &self.subscriptions.notifications;
-            let first_steps = notifications.steps(&event);
-            // The watch keeps the event, because this future may be dropped while it waits.
-            watch.put_back(event);
-            self.server.operations.node().pattern_pacer.admit(first_steps).await;
-            // The connection yields after each call.
-            let mut steps = StepCount::default();
-            while out.len() < MESSAGE_BATCH_BYTES
-                && let Some(event) = watch.buffered()
-            {
-                if steps.0 > 0 && steps.0 + notifications.steps(&event) > TIME_SLICE_STEPS {
-                    watch.put_back(event);
-                    break;
-                }
-                for message in notifications.messages(watch.table(), &event, &mut steps) {
-                    message_reply(message).write(self.version, out);
-                }
-            }
-        }
-        while out.len() < MESSAGE_BATCH_BYTES
-            && let Some(message) = self.subscriptions.queue().and_then(MessageQueue::pop)
-        {
-            message_reply(message).write(self.version, out);
+        let caller = self.server.operations.caller();
+        let invalidated = OptionFuture::from(self.tracking.as_deref().map(Tracking::wait));
+        tokio::select! {
+            received = self.subscriptions.receive(caller, self.version, out) => self.closing |= received.is_err(),
+            Some(()) = invalidated => self.write_invalidations(out),
         }
     }
 
@@ -328,21 +316,6 @@ async fn count_subscribers(
         }
     }
     Ok(counts)
-}
-
-/// Checks a channel like a key of its table.
-fn check_right(
-    operations: &Operations,
-    table: &str,
-    channel: &[u8],
-    right: Right,
-) -> Result<(), CommandError> {
-    let action = Action::Keys { table, prefix: channel, right };
-    operations
-        .node()
-        .access
-        .check(operations.protocol(), operations.caller(), action)
-        .map_err(CommandError::from)
 }
 
 fn check_count(what: &str, count: usize, max: usize) -> Result<(), CommandError> {

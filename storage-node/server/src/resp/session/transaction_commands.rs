@@ -7,10 +7,10 @@ use placement::Slot;
 use proto::failure;
 use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use state_machine::partition::execution::{WATCH, keys_of};
+use storage_node::seams::clock;
 
 use super::Session;
 use super::key_commands::allows_any_keys;
-use crate::channels::publish_for_scripts;
 use crate::redis_commands::MAX_REQUEST_BYTES;
 use crate::resp::command_batch::CommandBatch;
 use crate::resp::command_table::{ConnectionCommand, Found};
@@ -39,9 +39,18 @@ pub(super) struct Queue {
 
 /// A command that waits for EXEC.
 #[derive(Debug)]
-enum QueuedCommand {
-    Keys(Request),
-    Connection(ConnectionCommand, Request),
+struct QueuedCommand {
+    found: Found,
+    words: Request,
+}
+
+impl QueuedCommand {
+    /// The command, if the connection runs it after the commit. Messages are part of the commit, if there is one.
+    fn on_connection(&self, has_commit: bool) -> Option<ConnectionCommand> {
+        self.found
+            .on_connection()
+            .filter(|command| !(has_commit && matches!(command, ConnectionCommand::Publish(_))))
+    }
 }
 
 impl Session {
@@ -49,19 +58,17 @@ impl Session {
     pub(super) fn enqueue(&mut self, found: Found, words: &[Bytes]) -> Result<Reply, CommandError> {
         let bytes = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>()
             + size_of::<QueuedCommand>();
-        // Copied, so that queued commands do not keep the read buffer.
-        let copy = || words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
-        let queued = match found.on_connection() {
-            Some(command) if command.may_be_queued() => QueuedCommand::Connection(command, copy()),
+        match found.on_connection() {
+            Some(command) if command.may_be_queued() => {}
             Some(_) => {
-                let name = found.spec().name.to_uppercase();
+                let name = found.name().to_uppercase();
                 return Err(CommandError::new(format!("{name} is not allowed in a transaction")));
             }
-            None => {
-                self.check(&found.spec(), words)?;
-                QueuedCommand::Keys(copy())
-            }
-        };
+            None => self.check(&found.spec(), words)?,
+        }
+        // Copied, so that queued commands do not keep the read buffer.
+        let queued =
+            QueuedCommand { found, words: words.iter().map(|word| Bytes::copy_from_slice(word)).collect() };
         let queue = self.queue.as_mut().ok_or_else(|| CommandError::new("there is no transaction"))?;
         queue.bytes += bytes;
         queue.command_bytes += words.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>();
@@ -103,7 +110,7 @@ impl Session {
         let mut batch = CommandBatch::default();
         batch.push_split(&WATCH.declaration(), Merge::AllOk, &new);
         let reply = loop {
-            match batch.next_reply() {
+            match batch.next_reply(None) {
                 Some(reply) => break reply,
                 None => batch.run_round(self.target(), &self.memory).await.map_err(CommandError::Close)?,
             }
@@ -150,32 +157,32 @@ impl Session {
                 "EXECABORT Transaction discarded because of previous errors.".to_owned(),
             ));
         }
-        let commands = queued.iter_mut().filter_map(|queued| match queued {
-            QueuedCommand::Keys(words) => Some(CommandLine { words: std::mem::take(words) }),
-            QueuedCommand::Connection(..) => None,
-        });
-        let commands = commands.collect();
+        let has_commit =
+            !watched.is_empty() || queued.iter().any(|queued| queued.found.on_connection().is_none());
+        let on_leader = queued.iter_mut().filter(|queued| queued.on_connection(has_commit).is_none());
+        let commands =
+            on_leader.map(|queued| CommandLine { words: std::mem::take(&mut queued.words) }).collect();
+        let began = clock::now();
         let response = self.run_transaction(commands, watched).await?;
+        let took = began.elapsed();
         if !response.aborted.is_empty() {
             return Ok(Reply::Encoded(response.aborted));
         }
-        publish_for_scripts(&self.server.operations, &self.table, &response.published).await;
         let mut key_replies = response.replies.into_iter();
         let mut replies = Vec::with_capacity(queued.len());
         let mut memory = self.memory.empty_reservation();
         for next in queued {
-            replies.push(match next {
-                QueuedCommand::Keys(_) => key_replies.next().map_or(Reply::Null, Reply::Encoded),
-                QueuedCommand::Connection(command, words) => {
-                    let reply = match Box::pin(self.retry_connection_command(command, &words)).await {
-                        Ok(reply) => reply.unwrap_or(Reply::OK),
-                        Err(CommandError::Reply(reply)) => reply,
-                        Err(error) => return Err(error),
-                    };
-                    memory.grow(reply.held_bytes()).map_err(|_| failure::response_dropped())?;
-                    reply
-                }
-            });
+            let reply = if let Some(command) = next.on_connection(has_commit) {
+                let reply = Box::pin(self.run_on_connection(next.found.name(), command, &next.words)).await;
+                let reply = reply.map_err(CommandError::Close)?.unwrap_or(Reply::OK);
+                memory.grow(reply.held_bytes()).map_err(|_| failure::response_dropped())?;
+                reply
+            } else {
+                let reply = key_replies.next().map_or(Reply::Null, Reply::Encoded);
+                self.recorder.record(next.found.name(), took, &reply);
+                reply
+            };
+            replies.push(reply);
         }
         Ok(Reply::Array(replies))
     }

@@ -1,7 +1,7 @@
-//! Keyspace notifications. They come from a watch, not from publishers.
+//! The subscriptions to keyspace notifications: which keys they need, and which messages they get.
 //!
 //! ```text
-//!   __keyspace@0__:KEY      the message is the event: set, del, expired
+//!   __keyspace@0__:KEY      the message is the event
 //!   __keyevent@0__:EVENT    the message is the key
 //! ```
 //!
@@ -9,15 +9,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use commands::events::EventFlags;
 use commands::glob::{self, literal_prefix};
-use proto::v1::event::Kind;
+use placement::TableName;
+use placement::empty_key::stored_key;
 use proto::v1::interest::Which;
-use proto::v1::{Event, Interest, SubscriptionKind};
+use proto::v1::{Interest, SubscriptionKind};
 use storage_node::admission::pattern_pacer::StepCount;
 use storage_node::pub_sub::Message;
 
-use crate::resp::DEFAULT_TABLE;
+use crate::resp::databases;
 
 /// The subscriptions of a connection that get keyspace notifications.
 #[derive(Debug, Clone, Default)]
@@ -26,17 +28,68 @@ pub struct Notifications {
     patterns: BTreeMap<Bytes, glob::Pattern>,
 }
 
-/// Whether a subscription gets the notifications of a table. A pattern such as `*` does not, because a watch
-/// makes the table record its change history.
-pub fn gets_notifications(kind: SubscriptionKind, name: &[u8], table: &str) -> bool {
-    name.starts_with(b"__key")
-        && match kind {
-            SubscriptionKind::Channel => {
-                ["keyspace", "keyevent"].iter().any(|space| name.starts_with(&prefix(space, table)))
+pub struct Notification {
+    pub key: Bytes,
+    pub event: Bytes,
+}
+
+/// What must be watched for a subscription.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// None: a pattern matches any table.
+    pub table: Option<String>,
+    pub keys: WatchedKeys,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WatchedKeys {
+    Key(Bytes),
+    Prefix(Bytes),
+}
+
+/// Whether a subscription gets notifications. A pattern such as `*` does not, because a watch makes its table record
+/// the change history.
+pub fn gets_notifications(kind: SubscriptionKind, name: &Bytes) -> bool {
+    Scope::of(kind, name).is_some()
+}
+
+impl Scope {
+    fn of(kind: SubscriptionKind, name: &Bytes) -> Option<Self> {
+        let rest = name.strip_prefix(b"__key")?;
+        let parts = split_once(rest, b"@").and_then(|(space, rest)| Some((space, split_once(rest, b"__:")?)));
+        let (space, (table, key)) = parts.unwrap_or_default();
+        let table =
+            str::from_utf8(table).ok().filter(|table| !table.is_empty() && TableName::parse(table).is_ok());
+        let keys = match (kind, space, table) {
+            (SubscriptionKind::Channel, b"space", Some(_)) => {
+                WatchedKeys::Key(stored_key(name.slice_ref(key)))
             }
-            SubscriptionKind::Pattern => true,
-            SubscriptionKind::Shard => false,
-        }
+            (SubscriptionKind::Pattern, b"space", _) => {
+                WatchedKeys::Prefix(name.slice_ref(literal_prefix(key)))
+            }
+            (SubscriptionKind::Channel, b"event", Some(_)) | (SubscriptionKind::Pattern, ..) => {
+                WatchedKeys::Prefix(Bytes::new())
+            }
+            _ => return None,
+        };
+        Some(Self { table: table.map(|table| databases::table_of(table).to_owned()), keys })
+    }
+}
+
+impl WatchedKeys {
+    /// The prefix that the caller must be allowed to read.
+    pub fn prefix(&self) -> &[u8] {
+        let (Self::Key(prefix) | Self::Prefix(prefix)) = self;
+        prefix
+    }
+
+    pub fn interest(&self, id: u64) -> Interest {
+        let which = match self.clone() {
+            Self::Key(key) => Which::Key(key),
+            Self::Prefix(prefix) => Which::Prefix(prefix),
+        };
+        Interest { id, which: Some(which), without_values: true, before: false }
+    }
 }
 
 impl Notifications {
@@ -62,146 +115,101 @@ impl Notifications {
         }
     }
 
-    /// The parts of a table that must be watched for these subscriptions.
-    pub fn interests(&self, table: &str) -> Vec<Interest> {
-        let space = prefix("keyspace", table);
-        let of_channel = |channel: &Bytes| {
-            channel.strip_prefix(&space[..]).map(|key| Which::Key(Bytes::copy_from_slice(key)))
-        };
-        let of_pattern = |pattern: &Bytes| {
-            let rest = pattern.strip_prefix(&space[..])?;
-            Some(Which::Prefix(Bytes::copy_from_slice(literal_prefix(rest))))
-        };
-        let all = || Which::Prefix(Bytes::new());
-        let channels = self.channels.iter().map(|channel| of_channel(channel).unwrap_or_else(all));
-        let patterns = self.patterns.keys().map(|pattern| of_pattern(pattern).unwrap_or_else(all));
-        let which: BTreeSet<(u8, Bytes)> = channels.chain(patterns).map(sort_key).collect();
-        let interest = |(id, (kind, bytes)): (usize, (u8, Bytes))| Interest {
-            id: id as u64,
-            which: Some(if kind == 0 { Which::Key(bytes) } else { Which::Prefix(bytes) }),
-            without_values: true,
-            before: false,
-        };
-        which.into_iter().enumerate().map(interest).collect()
+    pub fn scopes(&self) -> impl Iterator<Item = Scope> {
+        let channels = self.channels.iter().filter_map(|name| Scope::of(SubscriptionKind::Channel, name));
+        channels.chain(self.patterns.keys().filter_map(|name| Scope::of(SubscriptionKind::Pattern, name)))
     }
 
     /// The approximate steps of [`Self::messages`].
-    pub fn steps(&self, event: &Event) -> usize {
-        self.patterns.values().map(|pattern| pattern.steps(event.key.len())).sum()
+    pub fn steps(&self, key: &[u8]) -> usize {
+        self.patterns.values().map(|pattern| pattern.steps(key.len())).sum()
     }
 
     /// The messages that an event of a table causes.
-    pub fn messages(&self, table: &str, event: &Event, steps: &mut StepCount) -> Vec<Message> {
-        let name = match event.kind() {
-            Kind::Put => "set",
-            Kind::Delete => "del",
-            Kind::Expire => "expired",
-            // Redis sends no notification for FLUSHDB.
-            Kind::Clear | Kind::Item => return Vec::new(),
-        };
-        let name = Bytes::from_static(name.as_bytes());
-        let channel = |kind, suffix: &[u8]| Bytes::from([&prefix(kind, table)[..], suffix].concat());
-        let both = [
-            (channel("keyspace", &event.key), name.clone()),
-            (channel("keyevent", &name), event.key.clone()),
-        ];
+    pub fn messages(
+        &self,
+        table: &str,
+        Notification { key, event }: &Notification,
+        flags: EventFlags,
+        steps: &mut StepCount,
+    ) -> Vec<Message> {
         let mut messages = Vec::new();
-        for (channel, payload) in both {
+        steps.0 += key.len() + event.len();
+        for (flag, space, suffix, payload) in
+            [('K', "__keyspace@", key, event), ('E', "__keyevent@", event, key)]
+        {
+            if !flags.has(flag) || !flags.includes(&String::from_utf8_lossy(event)) {
+                continue;
+            }
+            let channel = Bytes::from(
+                [space.as_bytes(), databases::name_of(table).as_bytes(), b"__:", suffix].concat(),
+            );
             let exact = self.channels.get(&channel).map(|name| (SubscriptionKind::Channel, name));
             let patterns = self.patterns.iter().filter(|(_, pattern)| steps.matches(pattern, &channel));
             for (kind, name) in
                 exact.into_iter().chain(patterns.map(|(name, _)| (SubscriptionKind::Pattern, name)))
             {
-                let (channel, payload) = (channel.clone(), payload.clone());
-                messages.push(Message { kind, subscription: name.clone(), channel, payload });
+                messages.push(Message {
+                    kind,
+                    subscription: name.clone(),
+                    channel: channel.clone(),
+                    payload: payload.clone(),
+                });
             }
         }
         messages
     }
 }
 
-/// The common prefix of a table's channels, for "keyspace" or "keyevent".
-fn prefix(kind: &str, table: &str) -> Bytes {
-    let table = if table == DEFAULT_TABLE { "0" } else { table };
-    let mut prefix = BytesMut::with_capacity(table.len() + 16);
-    prefix.put_slice(b"__");
-    prefix.put_slice(kind.as_bytes());
-    prefix.put_u8(b'@');
-    prefix.put_slice(table.as_bytes());
-    prefix.put_slice(b"__:");
-    prefix.freeze()
-}
-
-fn sort_key(which: Which) -> (u8, Bytes) {
-    match which {
-        Which::Key(key) => (0, key),
-        Which::Prefix(prefix) => (1, prefix),
-        Which::Range(range) => (1, range.start),
-    }
+fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (before, rest) = text.split_at(text.windows(separator.len()).position(|window| window == separator)?);
+    Some((before, rest.strip_prefix(separator)?))
 }
 
 #[cfg(test)]
 mod tests {
     use proto::v1::SubscriptionKind::{Channel, Pattern, Shard};
 
+    use super::WatchedKeys::{Key, Prefix};
     use super::*;
 
-    fn event(kind: Kind, key: &'static str) -> Event {
-        Event { kind: kind.into(), key: key.into(), ..Event::default() }
-    }
-
-    fn messages(subscriptions: &Notifications, kind: Kind, key: &'static str) -> Vec<String> {
-        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let messages = subscriptions.messages(DEFAULT_TABLE, &event(kind, key), &mut StepCount::default());
-        messages
-            .iter()
-            .map(|message| {
-                let pattern =
-                    if message.kind == Pattern { text(&message.subscription) } else { String::new() };
-                format!("{pattern} {} {}", text(&message.channel), text(&message.payload))
-            })
-            .collect()
-    }
-
     #[test]
-    fn events_match_channels_and_patterns() {
+    fn enabled_events_match_channels_and_patterns() {
         let mut all = Notifications::default();
         all.add_channel("__keyspace@0__:a".into());
         all.add_channel("__keyevent@0__:expired".into());
         all.add_pattern(glob::Pattern::parse("__key*__:a*".into()).unwrap());
-        assert_eq!(
-            messages(&all, Kind::Put, "a"),
-            [" __keyspace@0__:a set", "__key*__:a* __keyspace@0__:a set"]
-        );
-        assert_eq!(messages(&all, Kind::Expire, "b"), [" __keyevent@0__:expired b"]);
-        assert_eq!(messages(&all, Kind::Delete, "b"), [""; 0]);
-        all.remove(Pattern, &"__key*__:a*".into());
-        assert_eq!((messages(&all, Kind::Delete, "a").len(), all.count()), (1, 2));
-    }
-
-    #[test]
-    fn only_matching_keys_are_watched() {
-        let mut some = Notifications::default();
-        some.add_channel("__keyspace@0__:a".into());
-        some.add_pattern(glob::Pattern::parse("__keyspace@0__:user:*".into()).unwrap());
-        let which = |subscriptions: &Notifications, table| -> Vec<Which> {
-            subscriptions.interests(table).into_iter().filter_map(|interest| interest.which).collect()
-        };
-        assert_eq!(which(&some, DEFAULT_TABLE), [Which::Key("a".into()), Which::Prefix("user:".into())]);
-        some.add_channel("__keyevent@0__:del".into());
-        assert!(which(&some, DEFAULT_TABLE).contains(&Which::Prefix(Bytes::new())));
-        let mut other = Notifications::default();
-        other.add_channel("__keyspace@orders__:a".into());
-        assert_eq!(which(&other, "orders"), [Which::Key("a".into())]);
-    }
-
-    #[test]
-    fn only_names_that_begin_with_the_prefix_need_a_watch() {
-        let is_watched = |kind, name: &str| gets_notifications(kind, name.as_bytes(), DEFAULT_TABLE);
-        assert!(is_watched(Pattern, "__key*") && is_watched(Channel, "__keyevent@0__:del"));
-        for pattern in ["*", "_*", "/0.celery.pidbox", "socket.io#/#*"] {
-            assert!(!is_watched(Pattern, pattern), "{pattern}");
+        for (flags, event, key, expected) in [
+            ("AKE", "hset", "a", &["__keyspace@0__:a hset", "__key*__:a* hset"][..]),
+            ("xE", "expired", "a", &["__keyevent@0__:expired a"]),
+            ("xKE", "hset", "a", &[]),
+            ("AKE", "del", "b", &[]),
+        ] {
+            let notification = Notification { key: key.into(), event: event.into() };
+            let messages = all.messages("default", &notification, flags.parse().unwrap(), &mut StepCount(0));
+            let text = |message: &Message| {
+                format!("{} {}", message.subscription.escape_ascii(), message.payload.escape_ascii())
+            };
+            assert_eq!(messages.iter().map(text).collect::<Vec<_>>(), expected);
         }
-        assert!(!is_watched(Channel, "__keyspace@orders__:a") && !is_watched(Shard, "__keyspace@0__:a"));
+    }
+
+    #[test]
+    fn only_matching_tables_and_keys_are_watched() {
+        for (kind, name, table, keys) in [
+            (Channel, "__keyspace@0__:a", Some("default"), Key("a".into())),
+            (Channel, "__keyevent@orders__:del", Some("orders"), Prefix("".into())),
+            (Pattern, "__keyspace@1__:user:*", Some("1"), Prefix("user:".into())),
+            (Pattern, "__keyspace@*__:user:*", None, Prefix("user:".into())),
+            (Pattern, "__key*@2__:user:*", Some("2"), Prefix("".into())),
+            (Pattern, "__key*", None, Prefix("".into())),
+        ] {
+            assert_eq!(Scope::of(kind, &name.into()), Some(Scope { table: table.map(str::to_owned), keys }));
+        }
+        for (kind, name) in
+            [(Pattern, "*"), (Pattern, "_*"), (Channel, "__keyspace@*__:a"), (Shard, "__keyspace@0__:a")]
+        {
+            assert!(!gets_notifications(kind, &name.into()), "{name}");
+        }
     }
 }

@@ -2,13 +2,16 @@
 
 use std::collections::VecDeque;
 
+use commands::reply::{Reply, Version};
 use parking_lot::Mutex;
 use storage_node::pub_sub::{Inbox, Message};
 use storage_node::security::access::Caller;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::message_reply;
 use crate::connection_memory::MemoryReservation;
+use crate::resp::tracking::Invalidation;
 
 /// A queue of this size accepts no further message, and its subscriber is disconnected. Redis has the same
 /// limit by default.
@@ -22,9 +25,16 @@ pub struct MessageQueue {
     kill: CancellationToken,
 }
 
+/// What a subscriber gets without a request.
+pub enum Push {
+    Message(Message),
+    /// Another connection has redirected it.
+    Invalidation(Invalidation),
+}
+
 struct QueueState {
     caller: Caller,
-    messages: VecDeque<Message>,
+    messages: VecDeque<Push>,
     /// The queue reserves its own memory, because it grows while its connection is blocked.
     memory: MemoryReservation,
     /// Whether a message was rejected. No later one may be accepted.
@@ -42,8 +52,23 @@ impl MessageQueue {
         std::mem::replace(&mut self.state.lock().caller, caller.clone()) != *caller
     }
 
+    /// Returns false if the queue is full or the connection is closed.
+    pub fn add(&self, message: Push) -> bool {
+        let mut state = self.state.lock();
+        if state.has_overflowed || self.kill.is_cancelled() {
+            return false;
+        }
+        if state.memory.bytes() >= MAX_QUEUE_BYTES || state.memory.grow(held_bytes(&message)).is_err() {
+            state.has_overflowed = true;
+            return false;
+        }
+        state.messages.push_back(message);
+        self.has_messages.notify_one();
+        true
+    }
+
     /// Takes the oldest message.
-    pub fn pop(&self) -> Option<Message> {
+    pub fn pop(&self) -> Option<Push> {
         let mut state = self.state.lock();
         let Some(message) = state.messages.pop_front() else {
             state.messages.shrink_to(16);
@@ -56,7 +81,7 @@ impl MessageQueue {
     }
 
     /// Takes all messages.
-    pub fn take_all(&self) -> VecDeque<Message> {
+    pub fn take_all(&self) -> VecDeque<Push> {
         let mut state = self.state.lock();
         // Releasing memory never fails.
         let _ = state.memory.resize(0);
@@ -81,17 +106,7 @@ impl Inbox for MessageQueue {
     }
 
     fn push(&self, message: Message) -> bool {
-        let mut state = self.state.lock();
-        if state.has_overflowed || self.kill.is_cancelled() {
-            return false;
-        }
-        if state.memory.bytes() >= MAX_QUEUE_BYTES || state.memory.grow(held_bytes(&message)).is_err() {
-            state.has_overflowed = true;
-            return false;
-        }
-        state.messages.push_back(message);
-        self.has_messages.notify_one();
-        true
+        self.add(Push::Message(message))
     }
 
     fn disconnect(&self) -> bool {
@@ -103,8 +118,22 @@ impl Inbox for MessageQueue {
     }
 }
 
-fn held_bytes(message: &Message) -> usize {
-    size_of::<Message>() + message.channel.len() + message.payload.len()
+impl Push {
+    pub fn into_reply(self, version: Version) -> Reply {
+        match self {
+            Self::Message(message) => message_reply(message),
+            Self::Invalidation(invalidation) => invalidation.into_reply(version),
+        }
+    }
+}
+
+fn held_bytes(push: &Push) -> usize {
+    size_of::<Push>()
+        + match push {
+            Push::Message(message) => message.channel.len() + message.payload.len(),
+            Push::Invalidation(Invalidation::Key(key)) => key.len(),
+            Push::Invalidation(Invalidation::All) => 0,
+        }
 }
 
 #[cfg(test)]

@@ -14,9 +14,13 @@ use std::ops::{AddAssign, SubAssign};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use placement::Bucket;
 use proto::v1::item_write::Kind;
-use proto::v1::{Failure, ItemWrite, PageWrite, Reason, TableSettings};
+use proto::v1::{
+    ChannelMessage, Failure, ItemWrite, MessagePosition, MessageWrite, PageWrite, Reason, TableSettings,
+};
 
+use self::events::PendingEvents;
 use self::items::{Items, Keep, Write};
 use super::ReadView;
 use super::meter::{Cost, Meter, Metered};
@@ -29,6 +33,7 @@ use crate::partition::indexes::{Indexes, PartitionView, Replacement};
 use crate::partition::progress::Progress;
 use crate::partition::value_constraint::ValueConstraint;
 
+mod events;
 mod growth;
 mod items;
 
@@ -37,6 +42,7 @@ pub(super) const LOOKUP_BYTES: usize = 512;
 /// The work of parsing one byte of JSON.
 pub(super) const JSON_WORK_PER_BYTE: usize = 4;
 const PAGE_OVERHEAD_BYTES: usize = 24;
+const MESSAGE_OVERHEAD_BYTES: usize = 96;
 /// A smaller value is logged again with a new deadline or a small change. That is cheaper than a read on each replica.
 const MIN_KEPT_VALUE_BYTES: usize = 1 << 10;
 
@@ -66,6 +72,10 @@ pub(super) struct Draft {
     keeps_before: bool,
     has_pages_or_deadlines: bool,
     pub items: Items,
+    /// None: the partition is not watched.
+    events: Option<PendingEvents>,
+    /// Those of the next entry and of the current unit.
+    pub messages: Vec<MessageWrite>,
     unit_pages: Pages,
     entry_pages: Pages,
     pages_in_flight: HashMap<PageId, Option<Bytes>>,
@@ -118,6 +128,10 @@ impl Draft {
             has_pages_or_deadlines: progress.has_pages_or_deadlines,
             indexes,
             items: Items::new(keeps),
+            events: settings
+                .filter(|settings| retention.is_some() && !settings.unwatched)
+                .map(|_| PendingEvents::default()),
+            messages: Vec::new(),
             unit_pages: Pages::new(),
             entry_pages: Pages::new(),
             pages_in_flight: HashMap::new(),
@@ -141,6 +155,7 @@ impl Draft {
     pub fn begin(&mut self) {
         self.committed_counter = self.counter;
         self.indexes.begin();
+        self.events.iter_mut().for_each(PendingEvents::clear);
     }
 
     pub fn commit(&mut self) {
@@ -158,6 +173,26 @@ impl Draft {
         self.unit_pages.clear();
         self.unit_size = EffectSize::default();
         self.counter = self.committed_counter;
+        let is_committed =
+            |write: &MessageWrite| write.position.is_some_and(|at| at.revision <= self.counter);
+        self.messages.truncate(self.messages.partition_point(is_committed));
+    }
+
+    /// Adds keyspace events to the next write of a key.
+    pub fn notify(&mut self, key: &Bytes, events: &str) {
+        if let Some(pending) = &mut self.events {
+            pending.add(key, events);
+            self.unit_size.logged += events.len() + 1;
+        }
+    }
+
+    /// Adds a message with the next revision.
+    pub fn publish(&mut self, bucket: Bucket, message: ChannelMessage) -> MessagePosition {
+        self.counter += 1;
+        self.unit_size.logged += MESSAGE_OVERHEAD_BYTES + message.channel.len() + message.payload.len();
+        let position = MessagePosition { bucket: bucket.0.into(), revision: self.counter };
+        self.messages.push(MessageWrite { position: Some(position), message: Some(message) });
+        position
     }
 
     /// Changes a key, unless the table rejects that. See [`Draft::needs_replaced_items`] for `before`. In an
@@ -194,7 +229,9 @@ impl Draft {
         let is_copied = self.keeps_before || matches!(kind, Kind::Renew | Kind::Touch);
         let base =
             before.filter(|item| is_update && kind == Kind::Put && item.value.len() >= MIN_KEPT_VALUE_BYTES);
+        let has_expired = || before.is_some_and(|item| item.is_due(view.clocks.partition_ms));
         let write = Write {
+            redis_events: self.events.as_mut().and_then(|events| events.take(key, kind, has_expired())),
             base: base_for(base.map(|item| &item.value), item.as_ref().map(|item| &item.value)),
             kind,
             key: key.clone(),
@@ -261,6 +298,7 @@ impl Draft {
                 pages,
                 replaced_page_count: write.replaced_page_count,
                 replaced_expires_at_ms: write.replaced_expires_at_ms,
+                redis_events: write.redis_events.clone(),
             });
         }
         assert!(self.entry_pages.is_empty(), "a command that writes pages also sets their item");

@@ -261,6 +261,7 @@ impl Chain {
             responses: self.sessions.take_entry(),
             writes: self.draft.take_entry(random),
             counter: self.draft.counter,
+            messages: std::mem::take(&mut self.draft.messages),
             clear,
         };
         EvaluatedEntry { clock_ms: self.clock_ms, effects, responses, response_bytes, cost, size }

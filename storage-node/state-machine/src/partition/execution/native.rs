@@ -106,7 +106,10 @@ impl NativeUnit<'_> {
                 return Ok(PutResponse { applied: false, version: version_of(current.as_ref()) });
             }
         }
-        let expires_at_ms = self.deadline_after(put.ttl_ms);
+        let expires_at_ms = match put.expires_at_ms {
+            0 => self.deadline_after(put.ttl_ms),
+            given => given,
+        };
         let item = StoredItem { version: 0, expires_at_ms, content: put.content(), value: put.value.clone() };
         Ok(PutResponse { applied: true, version: self.store.put(&put.key, item)? })
     }

@@ -10,7 +10,7 @@ use commands::reply::Version;
 use commands::spec::{Access, Keys, Merge, unknown_command};
 use commands::{Command, Context, Environment, Error, Reply, Store};
 use placement::Slot;
-use proto::v1::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse};
+use proto::v1::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse, WatchedKey};
 
 use super::meter::{MAX_SMALL_MEMORY_BYTES, MAX_WRITTEN_BYTES, Tier};
 use super::redis_store::RedisStore;
@@ -31,9 +31,9 @@ pub static WATCH: Command =
 
 /// The commands that run as one: a transaction, or a single command.
 #[derive(Clone, Copy)]
-struct Unit<'a> {
-    request: &'a ExecuteRequest,
-    environment: &'a ExecuteEnvironment,
+pub(super) struct Unit<'a> {
+    pub request: &'a ExecuteRequest,
+    pub environment: &'a ExecuteEnvironment,
     lines: &'a [CommandLine],
 }
 
@@ -102,12 +102,16 @@ fn run_units(
 ) -> Result<ExecuteResponse, Interruption> {
     let environment = request.environment.as_ref().ok_or(Interruption::NotOwned)?;
     let mut partial = PartialResponse::default();
+    if request.commands.len() > 1 {
+        partial.elapsed = (host.elapsed)();
+    }
     for (index, unit) in units(request, environment).enumerate() {
-        if index > 0 && host.is_late() {
+        if partial.elapsed > host.max_time && index > 0 {
             break;
         }
         match run(unit, &mut partial) {
-            Ok(()) => {}
+            Ok(()) if request.atomic || request.commands.len() == 1 => {}
+            Ok(()) => partial.end_command(index, host),
             Err(Interruption::NoRoom) => break,
             Err(interruption) if index == 0 => return Err(interruption),
             Err(_) => break,
@@ -129,10 +133,21 @@ fn units<'a>(
 #[derive(Default)]
 struct PartialResponse {
     response: ExecuteResponse,
-    /// The size of the replies and messages.
+    /// The size of the replies.
     reply_bytes: usize,
     effect_bytes: usize,
     buffer: BytesMut,
+    /// The time of the host after the last command, and the duration of the slowest one.
+    elapsed: Duration,
+    slowest: Duration,
+}
+
+/// The replies of a unit, until it is committed.
+#[derive(Default)]
+struct UnitResponse {
+    replies: Vec<Bytes>,
+    blocked: Option<CommandLine>,
+    watched: Vec<WatchedKey>,
 }
 
 impl<'a> Unit<'a> {
@@ -141,12 +156,20 @@ impl<'a> Unit<'a> {
         watched.chain(self.lines.iter().flat_map(|line| keys_of(&line.words)))
     }
 
+    /// The key that selects the partition. It is empty if there is none.
+    pub fn first_key(self) -> &'a [u8] {
+        match self.request.atomic {
+            true => &self.environment.key,
+            false => self.keys().next().map_or(&[], |key| key),
+        }
+    }
+
     /// The slot to which the unit is limited. None: it may use all keys of the table.
     fn slot(self, descriptor: &Descriptor) -> Result<Option<Slot>, Interruption> {
         if self.environment.any_keys && descriptor.has_all_buckets() && descriptor.frozen_for.is_none() {
             return Ok(None);
         }
-        let key = self.keys().next().map_or(&[][..], |key| &key[..]);
+        let key = self.first_key();
         descriptor.bucket_of(key).ok_or(Interruption::NotOwned)?;
         Ok(Some(Slot::of_key(key)))
     }
@@ -159,21 +182,23 @@ impl<'a> Unit<'a> {
         partial: &mut PartialResponse,
     ) -> Result<(), Interruption> {
         let slot = self.slot(store.view.descriptor)?;
-        let mut store = RedisStore::new(store, self.environment, slot);
-        let added = match self.run_and_commit(&mut store, host, partial) {
-            Ok(added) => added,
+        let mut store = RedisStore::new(store, self, host.subscribers, slot);
+        match self.run_and_commit(&mut store, host, partial) {
+            Ok(added) => {
+                partial.append(added);
+                store.report_to(&mut partial.response);
+            }
             Err(Error::Aborted(reply) | Error::Rejected(reply)) => {
                 let reply = partial.encode(&reply, self.request);
                 partial.check_room(self.request, reply.len(), 0)?;
                 partial.reply_bytes += reply.len();
                 match self.request.atomic {
-                    true => ExecuteResponse { aborted: reply, ..ExecuteResponse::default() },
-                    false => ExecuteResponse { replies: vec![reply], ..ExecuteResponse::default() },
+                    true => partial.response.aborted = reply,
+                    false => partial.response.replies.push(reply),
                 }
             }
             Err(Error::Interrupted | Error::Blocked(_)) => return Err(store.take_interruption()),
-        };
-        partial.append(added);
+        }
         Ok(())
     }
 
@@ -182,7 +207,7 @@ impl<'a> Unit<'a> {
         store: &mut RedisStore<'_>,
         host: Host<'_>,
         partial: &mut PartialResponse,
-    ) -> commands::Result<ExecuteResponse> {
+    ) -> commands::Result<UnitResponse> {
         store.with(|store| store.add_reply(partial.reply_bytes))?;
         for watched in &self.request.watched {
             if store.has_changed(watched, host.removals)? {
@@ -206,7 +231,7 @@ impl<'a> Unit<'a> {
         store: &mut RedisStore<'_>,
         host: Host<'_>,
         partial: &mut PartialResponse,
-    ) -> commands::Result<ExecuteResponse> {
+    ) -> commands::Result<UnitResponse> {
         let no_space = store.partition.no_space().map(|failure| store.reply(failure));
         let environment = Environment {
             database: self.environment.database,
@@ -219,11 +244,12 @@ impl<'a> Unit<'a> {
             scripts: host.scripts,
             script_memory_bytes: (store.partition.view.tier < Tier::Large).then_some(MAX_SMALL_MEMORY_BYTES),
         };
-        let mut response = ExecuteResponse::default();
+        let mut response = UnitResponse::default();
         let mut watched = Vec::new();
         let mut context = Context::new(store, environment, (host.random)());
         context.may_block =
             self.request.block_ms > 0 && !self.request.atomic && self.request.commands.len() == 1;
+        context.has_blocked = self.request.has_blocked;
         context.keeps_collections_open = self.lines.len() > 1;
         for (index, CommandLine { words }) in self.lines.iter().enumerate() {
             let command = find(words).ok_or_else(|| unknown_command(words))?;
@@ -250,9 +276,11 @@ impl<'a> Unit<'a> {
                 Err(Error::Blocked(words)) => response.blocked = Some(CommandLine { words }),
                 Err(error) => return Err(error),
             }
+            if self.lines.len() > 1 {
+                partial.end_command(index, host);
+            }
         }
         context.save_open_collections()?;
-        response.published = context.published.into_iter().flat_map(<[Bytes; 2]>::from).collect();
         // The saved collections count towards the same limit.
         store.add_output(0)?;
         for key in watched {
@@ -282,14 +310,24 @@ impl PartialResponse {
         if fits_response && fits_entry { Ok(()) } else { Err(Interruption::NoRoom) }
     }
 
-    fn append(&mut self, mut added: ExecuteResponse) {
+    /// Finds the slowest of several commands, for the slow log.
+    fn end_command(&mut self, index: usize, host: Host<'_>) {
+        let began = std::mem::replace(&mut self.elapsed, (host.elapsed)());
+        let took = self.elapsed.saturating_sub(began);
+        if took > self.slowest {
+            self.slowest = took;
+            self.response.slowest_command = index as u32;
+        }
+    }
+
+    fn append(&mut self, mut added: UnitResponse) {
         let response = &mut self.response;
         if response.replies.is_empty() {
-            *response = added;
-            return;
+            response.replies = added.replies;
+        } else {
+            response.replies.append(&mut added.replies);
         }
-        response.replies.append(&mut added.replies);
+        response.blocked = added.blocked;
         response.watched.append(&mut added.watched);
-        response.published.append(&mut added.published);
     }
 }

@@ -2,48 +2,83 @@
 
 use bytes::Bytes;
 use commands::{Error, Item, Kind, Reply, Result, Store, has_prefix};
-use placement::Slot;
+use placement::empty_key::{STORED_EMPTY_KEY, redis_key};
+use placement::{Slot, TableName};
 use proto::failure;
 use proto::v1::error_detail::Detail;
-use proto::v1::{ContentKind, ExecuteEnvironment, Failure, Limit, WatchedKey};
+use proto::v1::{
+    ChannelMessage, ContentKind, ExecuteResponse, Failure, KeyAccess, Limit, MessagePosition, PubSubChannel,
+    SubscriptionKind, WatchedKey,
+};
 
-use super::Interruption;
 use super::meter::{MAX_WRITTEN_BYTES, Metered, Stop, Tier, check_limit};
+use super::redis::Unit;
 use super::store::PartitionStore;
+use super::{Interruption, Subscribers};
 use crate::item::StoredItem;
 use crate::partition::removals::Removals;
 
+/// The most bytes of a channel in addition to a key: `__keyspace@TABLE__:`.
+pub const CHANNEL_OVERHEAD_BYTES: usize = TableName::MAX_LENGTH + 16;
 /// Filling memory is work too.
 const HELD_BYTES_PER_WORK: usize = 4;
 static ALL_KEYS: [Bytes; 1] = [Bytes::new()];
 
 pub(super) struct RedisStore<'a> {
     pub partition: PartitionStore<'a>,
-    environment: &'a ExecuteEnvironment,
+    unit: Unit<'a>,
+    subscribers: Option<&'a dyn Subscribers>,
     /// The only slot that may be used.
     slot: Option<Slot>,
-    /// The size of the replies and messages of this unit.
+    /// The size of the replies of this unit.
     pub reply_bytes: usize,
     interruption: Option<Interruption>,
+    is_reading: bool,
+    /// The parts of the response that commands do not return.
+    hits: u32,
+    misses: u32,
+    accesses: Vec<KeyAccess>,
+    last_message: Option<MessagePosition>,
 }
 
 impl<'a> RedisStore<'a> {
     pub fn new(
         partition: PartitionStore<'a>,
-        environment: &'a ExecuteEnvironment,
+        unit: Unit<'a>,
+        subscribers: Option<&'a dyn Subscribers>,
         slot: Option<Slot>,
     ) -> Self {
-        Self { partition, environment, slot, reply_bytes: 0, interruption: None }
+        Self {
+            partition,
+            unit,
+            subscribers,
+            slot,
+            reply_bytes: 0,
+            interruption: None,
+            is_reading: false,
+            hits: 0,
+            misses: 0,
+            accesses: Vec::new(),
+            last_message: None,
+        }
+    }
+
+    /// Adds what a committed unit has read and published to its response.
+    pub fn report_to(&mut self, response: &mut ExecuteResponse) {
+        response.hits += self.hits;
+        response.misses += self.misses;
+        response.accesses.append(&mut self.accesses);
+        response.last_message = self.last_message.or(response.last_message);
     }
 
     /// The prefixes of the keys that the caller may read. One without a name may use all keys.
     pub fn readable(&self) -> &'a [Bytes] {
-        if self.environment.user.is_empty() { &ALL_KEYS } else { &self.environment.readable }
+        if self.unit.environment.user.is_empty() { &ALL_KEYS } else { &self.unit.environment.readable }
     }
 
     /// The same for writes.
     pub fn writable(&self) -> &'a [Bytes] {
-        if self.environment.user.is_empty() { &ALL_KEYS } else { &self.environment.writable }
+        if self.unit.environment.user.is_empty() { &ALL_KEYS } else { &self.unit.environment.writable }
     }
 
     /// The reason for `Error::Interrupted`. If the store has none, a script needs more memory.
@@ -54,13 +89,14 @@ impl<'a> RedisStore<'a> {
     /// The present state of a key, for WATCH.
     pub fn watch(&mut self, key: &Bytes) -> Result<WatchedKey> {
         self.check_key(key)?;
-        let version = self.with(|store| store.item(key))?.map_or(0, |item| item.version);
+        let version = self.with(|store| store.item(stored(key)))?.map_or(0, |item| item.version);
         Ok(WatchedKey { key: key.clone(), version, revision: self.partition.view.revision })
     }
 
     pub fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> Result<bool> {
         self.check_key(&watched.key)?;
-        self.with(|store| store.has_changed(watched, removals))
+        let watched = WatchedKey { key: stored(&watched.key).clone(), ..*watched };
+        self.with(|store| store.has_changed(&watched, removals))
     }
 
     /// Uses the partition, and converts its error.
@@ -93,14 +129,27 @@ impl<'a> RedisStore<'a> {
     /// Checks that the unit may use a key. The node has checked the declared keys. A command that reveals no
     /// value, such as DEL, needs only the right to write.
     fn check_key(&self, key: &[u8]) -> Result<()> {
-        let limit = self.environment.max_key_bytes;
-        if key.is_empty() || key.len() as u64 > limit {
-            return Err(Error::over_limit(format!("a key has 1 to {limit} bytes")));
+        let limit = self.unit.environment.max_key_bytes;
+        if key.len() as u64 > limit {
+            return Err(Error::over_limit(format!("a key has at most {limit} bytes")));
+        }
+        // A command would take the two names of one item for different keys.
+        if key == STORED_EMPTY_KEY {
+            return Err(Error::over_limit("this name is reserved for the empty key"));
         }
         if self.slot.is_some_and(|only| only != Slot::of_key(key)) {
             return Err(cross_slot());
         }
         if has_prefix(key, self.readable()) { Ok(()) } else { self.check_writable(key) }
+    }
+
+    fn record_access(&mut self, key: &Bytes, is_write: bool) -> Result<()> {
+        if !self.unit.request.reports_accesses {
+            return Ok(());
+        }
+        self.add_output(size_of::<KeyAccess>() + key.len())?;
+        self.accesses.push(KeyAccess { key: key.clone(), revision: self.partition.revision(), is_write });
+        Ok(())
     }
 
     fn check_writable(&self, key: &[u8]) -> Result<()> {
@@ -119,30 +168,65 @@ impl Store for RedisStore<'_> {
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Item>> {
         self.check_key(key)?;
-        Ok(self.with(|store| store.item(key))?.map(item_of))
+        let item = self.with(|store| store.item(stored(key)))?;
+        if self.is_reading {
+            self.hits += u32::from(item.is_some());
+            self.misses += u32::from(item.is_none());
+            self.record_access(key, false)?;
+        }
+        Ok(item.map(item_of))
     }
 
     fn set(&mut self, key: &Bytes, item: Option<Item>) -> Result<()> {
         self.check_key(key)?;
         self.check_writable(key)?;
         self.with(|store| match item {
-            Some(item) => store.put(key, stored_item_of(item)).map(drop),
-            None => store.delete(key),
-        })
+            Some(item) => store.put(stored(key), stored_item_of(item)).map(drop),
+            None => store.delete(stored(key)),
+        })?;
+        self.record_access(key, true)
+    }
+
+    fn notify(&mut self, key: &Bytes, events: &str) {
+        self.partition.notify(stored(key), events);
+    }
+
+    fn publish(&mut self, channel: &Bytes, payload: &Bytes, is_shard: bool) -> Result<u64> {
+        let unit = self.unit;
+        let message = ChannelMessage { channel: channel.clone(), payload: payload.clone(), is_shard };
+        self.last_message = Some(self.with(|store| {
+            let max_channel_bytes = unit.environment.max_key_bytes as usize + CHANNEL_OVERHEAD_BYTES;
+            check_limit(Limit::ChannelBytes, max_channel_bytes, channel.len())?;
+            check_limit(Limit::MessageBytes, unit.environment.max_value_bytes as usize, payload.len())?;
+            store.publish(unit.first_key(), message)
+        })?);
+        let Some(subscribers) = self.subscribers else { return Ok(0) };
+        let kind = if is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
+        let channel =
+            PubSubChannel { table: unit.request.table.clone(), kind: kind.into(), name: channel.clone() };
+        let mut steps = 0;
+        let count = subscribers.count(&channel, &mut steps);
+        self.charge(steps).map(|()| count)
+    }
+
+    fn set_reading(&mut self, is_reading: bool) {
+        self.is_reading = is_reading;
     }
 
     fn touch(&mut self, key: &Bytes) -> Result<()> {
-        let touch_ms = self.environment.touch_ms;
+        let touch_ms = self.unit.environment.touch_ms;
         if touch_ms == 0 {
             return Ok(());
         }
         self.check_key(key)?;
-        self.with(|store| store.item(key)?.map_or(Ok(()), |item| store.touch(key, item, touch_ms).map(drop)))
+        self.with(|store| {
+            store.item(stored(key))?.map_or(Ok(()), |item| store.touch(stored(key), item, touch_ms).map(drop))
+        })
     }
 
     /// A command finds pages only through their item, whose key was checked.
     fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
-        self.with(|store| store.page(key, number))
+        self.with(|store| store.page(stored(key), number))
     }
 
     fn set_page(
@@ -153,7 +237,7 @@ impl Store for RedisStore<'_> {
         before: Option<Bytes>,
     ) -> Result<()> {
         self.check_key(key)?;
-        self.with(|store| store.set_page(key, number, page, before))
+        self.with(|store| store.set_page(stored(key), number, page, before))
     }
 
     /// Only the granted prefixes are read. Otherwise the limit on work would reveal other keys.
@@ -170,7 +254,7 @@ impl Store for RedisStore<'_> {
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         let mut found = Vec::new();
         for prefix in prefixes {
-            found.append(&mut self.with(|store| store.keys(prefix))?);
+            found.extend(self.with(|store| store.keys(prefix))?.into_iter().map(redis_key));
         }
         Ok(found)
     }
@@ -221,6 +305,11 @@ const COLLECTIONS: [(Kind, ContentKind); 5] = [
 /// The Redis type of an item.
 pub fn kind_of(content: ContentKind) -> Kind {
     COLLECTIONS.iter().find(|(_, other)| *other == content).map_or(Kind::String, |(kind, _)| *kind)
+}
+
+fn stored(key: &Bytes) -> &Bytes {
+    static EMPTY_KEY: Bytes = Bytes::from_static(STORED_EMPTY_KEY);
+    if key.is_empty() { &EMPTY_KEY } else { key }
 }
 
 fn item_of(stored: StoredItem) -> Item {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use commands::COPIED_BYTES_PER_WORK;
 use placement::Slot;
 use placement::prefix::after_prefix;
-use proto::v1::{Failure, Limit, WatchedKey};
+use proto::v1::{ChannelMessage, Failure, Limit, MessagePosition, WatchedKey};
 
 use super::draft::{Draft, EffectSize, ItemChange, LOOKUP_BYTES};
 use super::meter::{Cost, MAX_DERIVED_BYTES, MAX_WRITTEN_BYTES, Meter, Metered, Stop, Tier, check_limit};
@@ -159,6 +159,26 @@ impl<'a> PartitionStore<'a> {
             return Ok(item);
         }
         self.set_deadline(key, item, self.now_ms().saturating_add(touch_ms))
+    }
+
+    /// The unit sees all changes up to this revision, its own included.
+    pub fn revision(&self) -> u64 {
+        self.draft().map_or(self.view.revision, |draft| draft.counter)
+    }
+
+    /// Adds keyspace events to the next write of a key.
+    pub fn notify(&mut self, key: &Bytes, events: &str) {
+        if let Some(writer) = &mut self.writer {
+            writer.draft.notify(key, events);
+        }
+    }
+
+    /// Publishes a message. It keeps its order with the others of this key, also through a split.
+    pub fn publish(&mut self, key: &[u8], message: ChannelMessage) -> Metered<MessagePosition> {
+        self.meter.charge(LOOKUP_BYTES + message.channel.len() + message.payload.len())?;
+        let bucket = self.view.bucket_of(key);
+        let position = self.writer.as_mut().ok_or(Interruption::NeedsWrite)?.draft.publish(bucket, message);
+        self.check_output().map(|()| position)
     }
 
     /// A page of a collection. It must exist.

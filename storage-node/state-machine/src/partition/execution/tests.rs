@@ -2,16 +2,20 @@ use bytes::Bytes;
 use placement::PartitionId;
 use proto::v1::command::Command as LogCommand;
 use proto::v1::{
-    ClearRequest, CommandLine, Configure, DeleteRequest, ExecuteEnvironment, ExecuteRequest, ExecuteResponse,
-    Failure, IndexSettings, PutRequest, Result as OperationResult, Retry, TableSettings,
+    ClearRequest, CommandLine, Configure, DeleteRequest, EnableHistory, ExecuteEnvironment, ExecuteRequest,
+    ExecuteResponse, Failure, IndexSettings, PutRequest, Result as OperationResult, Retry, TableSettings,
+    TrimHistory,
 };
 use proto::{OperationKind, ResultKind};
 
 use super::*;
-use crate::change::ChangeKind;
+use crate::change::{ChangeKind, ChangeRef};
 use crate::keys;
 use crate::partition::CommandResult;
 use crate::partition::state::tests::{Fixture, fixture};
+use crate::watch::interest::Interest;
+use crate::watch::reader;
+use crate::watch::resume_token::RangePosition;
 
 mod limits;
 mod space;
@@ -250,6 +254,33 @@ fn watchers_see_each_value_of_a_string_and_the_last_change_of_a_collection() {
         other => panic!("{other:?}"),
     });
     assert_eq!(events.collect::<Vec<_>>(), [(1, "1".into()), (3, "2".into()), (4, Bytes::new())]);
+}
+
+#[test]
+fn a_table_without_history_keeps_committed_messages_until_they_are_trimmed() {
+    let mut it = leader();
+    it.configure(TableSettings { unwatched: true, ..TableSettings::default() });
+    let lines = ["SET a 1; PUBLISH c first", "PUBLISH c aborted; COPY a a DB 7", "PUBLISH c second; SET b 1"];
+    let entry = it.evaluate(&lines.map(|lines| ExecuteRequest { atomic: true, ..request(lines) }));
+    it.apply(&entry);
+    let after = |it: &Leader, after| {
+        let Descriptor { table, buckets, .. } = it.replica.partition().descriptor;
+        let group = it.replica.partition().group;
+        let page = reader::read(
+            it.replica.engine(),
+            group,
+            table,
+            &[RangePosition { buckets, after }],
+            &[&Interest::Messages],
+            1 << 20,
+        );
+        Some(page.ok()?.changes.iter().map(ChangeRef::revision).collect::<Vec<_>>())
+    };
+    assert_eq!(after(&it, 0), Some(vec![2, 3]));
+    it.replica.entry(0, vec![LogCommand::EnableHistory(EnableHistory {}).into()]);
+    assert_eq!(after(&it, 0), Some(vec![2, 3]), "the first watch of changes causes no gap");
+    it.replica.entry(0, vec![LogCommand::TrimHistory(TrimHistory { up_to: 4 }).into()]);
+    assert_eq!([after(&it, 2), after(&it, 3)], [None, Some(Vec::new())]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use placement::Bucket;
 use proto::v1::item_write::Kind;
 
-use super::EffectSize;
+use super::{EffectSize, events};
 use crate::engine::{StateResult, StateView};
 use crate::item::StoredItem;
 use crate::partition::Descriptor;
@@ -54,6 +54,8 @@ pub(in super::super) struct Write {
     pub replaced_expires_at_ms: u64,
     /// The size of a stored value that replicas copy for this write.
     pub copied_bytes: usize,
+    /// They are counted when they are announced.
+    pub redis_events: Option<String>,
     /// The position of the previous write of the key.
     pub previous: Option<usize>,
 }
@@ -128,6 +130,10 @@ impl Items {
         let previous = write.previous.filter(|previous| *previous >= start)?;
         let mut replaced = earlier.get_mut(previous)?.take_if(|write| !write.is_kept(self.keeps))?;
         write.previous = replaced.previous;
+        if let Some(earlier) = replaced.redis_events.take() {
+            let later = (write.kind, write.redis_events.take());
+            write.redis_events = Some(events::joined((replaced.kind, Some(earlier)), later));
+        }
         write.base = super::base_for(replaced.base.as_ref(), write.logged_value());
         write.replaced_page_count = replaced.replaced_page_count;
         write.replaced_expires_at_ms = replaced.replaced_expires_at_ms;

@@ -88,10 +88,10 @@ fn a_search_finds_each_readable_key_once() {
 fn published_messages_count_as_written_data() {
     let mut it = leader();
     let publish = format!("PUBLISH news {}", "x".repeat(6 << 20));
-    for (count, published) in [(2, 4), (3, 0)] {
+    for (count, is_published) in [(2, true), (3, false)] {
         let response =
             it.execute(ExecuteRequest { atomic: true, ..request(&vec![&publish[..]; count].join("; ")) });
-        assert_eq!(response.published.len(), published);
+        assert_eq!(response.last_message.is_some(), is_published);
     }
 }
 

@@ -46,6 +46,7 @@ fn described(change: &StoredChange) -> String {
         }
         ChangeKind::Removed { key, expired: true, before } => format!("{} expired{}", text(key), was(before)),
         ChangeKind::Cleared => "cleared".to_owned(),
+        ChangeKind::Message(message) => format!("{} published", text(&message.payload)),
     };
     format!("{} {what}", change.revision)
 }

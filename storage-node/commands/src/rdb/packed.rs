@@ -24,7 +24,7 @@ pub enum Packing {
 }
 
 /// The words of a packed string that have not been read yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct PackedWords {
     packing: Packing,
     /// The size of each integer in an intset.

@@ -3,10 +3,10 @@
 use std::io::{self, BufRead, Read as _};
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
+use crc_fast::Digest;
 
 use super::layout::Part;
-use crate::item_file::MAX_ITEM_BYTES;
+use super::{CHECKSUM, MAX_TEXT_BYTES};
 
 /// The input, with the checksum of what has been read.
 #[derive(Debug)]
@@ -14,6 +14,9 @@ pub struct RdbInput<R> {
     input: R,
     offset: u64,
     checksum: Digest,
+    /// The sizes of the skipped strings after their decompression.
+    pub skipped_text_bytes: u64,
+    pub longest_skipped_text: u64,
 }
 
 /// What a string begins with.
@@ -38,7 +41,13 @@ enum StoredText {
 impl<R: BufRead> RdbInput<R> {
     /// Starts at the beginning of a file.
     pub fn new(input: R) -> Self {
-        Self { input, offset: 0, checksum: Digest::new(CrcAlgorithm::Crc64Redis) }
+        Self {
+            input,
+            offset: 0,
+            checksum: Digest::new(CHECKSUM),
+            skipped_text_bytes: 0,
+            longest_skipped_text: 0,
+        }
     }
 
     /// The number of bytes that have been read.
@@ -65,11 +74,11 @@ impl<R: BufRead> RdbInput<R> {
     /// without being held in memory.
     pub fn text(&mut self) -> io::Result<Option<Bytes>> {
         Ok(Some(match self.stored_text()? {
-            StoredText::Plain(length) if length <= MAX_ITEM_BYTES as u64 => self.bytes(length)?.into(),
+            StoredText::Plain(length) if length <= MAX_TEXT_BYTES as u64 => self.bytes(length)?.into(),
             StoredText::Integer(1) => i8::from_le_bytes(self.array()?).to_string().into(),
             StoredText::Integer(2) => i16::from_le_bytes(self.array()?).to_string().into(),
             StoredText::Integer(_) => i32::from_le_bytes(self.array()?).to_string().into(),
-            StoredText::Compressed { stored, length } if stored.max(length) <= MAX_ITEM_BYTES as u64 => {
+            StoredText::Compressed { stored, length } if stored.max(length) <= MAX_TEXT_BYTES as u64 => {
                 let text = decompress(&self.bytes(stored)?, length as usize);
                 text.ok_or_else(|| invalid("damaged: a string cannot be decompressed".to_owned()))?.into()
             }
@@ -82,7 +91,7 @@ impl<R: BufRead> RdbInput<R> {
 
     /// Reads a string in a collection.
     pub fn word(&mut self) -> io::Result<Bytes> {
-        self.text()?.ok_or_else(|| invalid(format!("an element has more than {MAX_ITEM_BYTES} bytes")))
+        self.text()?.ok_or_else(|| invalid(format!("an element has more than {MAX_TEXT_BYTES} bytes")))
     }
 
     /// Reads a score of an old sorted set.
@@ -114,6 +123,7 @@ impl<R: BufRead> RdbInput<R> {
                     }
                 }
                 Part::Module => self.skip_module()?,
+                Part::Array => self.skip_array()?,
             }
         }
         Ok(())
@@ -148,12 +158,31 @@ impl<R: BufRead> RdbInput<R> {
         }
     }
 
-    fn skip_text(&mut self) -> io::Result<()> {
-        match self.stored_text()? {
-            StoredText::Plain(stored)
-            | StoredText::Integer(stored)
-            | StoredText::Compressed { stored, .. } => self.skip_bytes(stored),
+    /// Skips an array of Redis 8.8: a count, an optional insert position, and elements with an index and a type.
+    fn skip_array(&mut self) -> io::Result<()> {
+        let count = self.length()?;
+        if self.length()? != 0 {
+            self.length()?;
         }
+        for _ in 0..count {
+            self.length()?;
+            match self.length()? {
+                0 | 3 => self.skip_text()?,
+                1 | 2 => self.skip_bytes(8)?,
+                code => return Err(invalid(format!("damaged: unknown type {code} in an array"))),
+            }
+        }
+        Ok(())
+    }
+
+    fn skip_text(&mut self) -> io::Result<()> {
+        let (stored, length) = match self.stored_text()? {
+            StoredText::Plain(stored) | StoredText::Integer(stored) => (stored, stored),
+            StoredText::Compressed { stored, length } => (stored, length),
+        };
+        self.skipped_text_bytes = self.skipped_text_bytes.saturating_add(length);
+        self.longest_skipped_text = self.longest_skipped_text.max(length);
+        self.skip_bytes(stored)
     }
 
     fn stored_text(&mut self) -> io::Result<StoredText> {
@@ -185,7 +214,7 @@ impl<R: BufRead> RdbInput<R> {
         })
     }
 
-    /// Reads a number of bytes, of at most [`MAX_ITEM_BYTES`].
+    /// Reads a number of bytes, of at most [`MAX_TEXT_BYTES`].
     fn bytes(&mut self, count: u64) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; count as usize];
         self.read(&mut bytes)?;

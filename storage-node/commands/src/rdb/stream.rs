@@ -12,10 +12,10 @@ use std::io::{self, BufRead};
 
 use bytes::Bytes;
 
+use super::Element;
 use super::input::{RdbInput, invalid};
 use super::layout::{PRODUCERS, Part};
 use super::packed::{PackedWords, Packing};
-use crate::item_file::Element;
 
 /// The flags of an entry.
 const DELETED: i64 = 1;

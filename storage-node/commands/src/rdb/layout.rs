@@ -1,7 +1,7 @@
 //! The layouts of what an import skips: records between the keys, and the values of keys that it leaves out or
 //! has imported before.
 
-use self::Part::{Bytes, Module, Numbers, Repeated, Score, Text};
+use self::Part::{Array, Bytes, Module, Numbers, Repeated, Score, Text};
 
 /// A part of a value or record.
 #[derive(Debug)]
@@ -18,6 +18,7 @@ pub enum Part {
     Repeated(&'static [Part]),
     /// The data of a module, whose parts have type codes.
     Module,
+    Array,
 }
 
 /// Without their TTLs, the fields of such a hash would stay forever. So it is not imported.
@@ -39,15 +40,11 @@ const REJECTING_GROUPS: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS, 
 /// Producers with their names, and the entries that they have written.
 pub const PRODUCERS: Part = Repeated(&[Text, Repeated(&[Text, Numbers(2)])]);
 
-/// The layout of a record that does not belong to a key, or that has no effect on an import.
+/// The layout of a record that has no effect on an import.
 pub fn record_layout(code: u8) -> Option<&'static [Part]> {
     let parts: &[Part] = match code {
         // The number of keys in a slot.
         244 => &[Numbers(3)],
-        // A library of functions.
-        245 => &[Text],
-        // Data of a module that belongs to no key.
-        247 => &[Module],
         // For the eviction of keys: the idle time, and the frequency of use.
         248 => &[Numbers(1)],
         249 => &[Bytes(1)],
@@ -60,10 +57,11 @@ pub fn record_layout(code: u8) -> Option<&'static [Part]> {
     Some(parts)
 }
 
-/// The name of a value type other than string, and its layout. Redis and
+/// The name of a value type, and its layout. Redis and
 /// Valkey use the numbers from 22 on for different types.
 pub fn value_layout(value_type: u8, is_valkey: bool) -> Option<(&'static str, &'static [Part])> {
     let layout: (&str, &[Part]) = match (value_type, is_valkey) {
+        (0, _) => ("string", &[Text]),
         (1 | 14, _) => ("list", &[Repeated(&[Text])]),
         (10, _) => ("list", &[Text]),
         (18, _) => ("list", &[Repeated(&[Numbers(1), Text])]),
@@ -78,6 +76,7 @@ pub fn value_layout(value_type: u8, is_valkey: bool) -> Option<(&'static str, &'
         (22, true) => (FIELD_TTLS, &[Repeated(&[Text, Text, Bytes(8)])]),
         (24, false) => (FIELD_TTLS, &[Bytes(8), Repeated(&[Numbers(1), Text, Text])]),
         (25, false) => (FIELD_TTLS, &[Bytes(8), Text]),
+        (28, false) => ("array", &[Array]),
         (7, _) => ("module", &[Module]),
         (15, _) => ("stream", &[ENTRIES, Numbers(3), Repeated(&[Text, Numbers(2), PENDING, SEEN_CONSUMERS])]),
         (19, _) => ("stream", &[ENTRIES, Numbers(8), Repeated(&[Text, Numbers(3), PENDING, SEEN_CONSUMERS])]),

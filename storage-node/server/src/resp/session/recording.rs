@@ -1,0 +1,73 @@
+//! Records the commands of a session for CLIENT LIST, the metrics and the slow log.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use commands::Reply;
+use storage_node::observability::metrics::{Operation, Outcome};
+use storage_node::observability::slow::{RedisCall, SlowOperation};
+use storage_node::seams::clock;
+
+use super::Session;
+use crate::redis_commands::size_of_words;
+use crate::resp::command_recorder::{CommandRecorder, is_error};
+use crate::resp::command_table::{ConnectionCommand, Found};
+
+impl Session {
+    /// Records the arrival of a command.
+    pub(super) fn record_command(&mut self, found: Option<Found>) {
+        self.command = found.map(Found::name);
+        let mut state = self.registration.client.state.lock();
+        state.last_command_at = clock::now();
+        state.command = self.command.unwrap_or("unknown");
+    }
+
+    /// Records the end of a command that the connection has executed.
+    pub(super) fn record_reply(
+        &mut self,
+        command: &'static str,
+        verb: ConnectionCommand,
+        words: &[Bytes],
+        took: Duration,
+        reply: &Reply,
+    ) {
+        use ConnectionCommand as C;
+        self.recorder.record(command, took, reply);
+        // The router adds the commands on keys to the slow log. The others do not read or write.
+        let operation = match verb {
+            C::DbSize | C::Keys | C::RandomKey | C::Scan => Operation::Scan,
+            C::FlushAll | C::FlushDb => Operation::Clear,
+            C::Publish(_) => Operation::Put,
+            _ => return,
+        };
+        let operations = &self.server.operations;
+        let client = &self.registration.client.presence;
+        operations.node().slow.record(operations.protocol(), took, || SlowOperation {
+            protocol: operations.protocol(),
+            operation,
+            table: &self.table,
+            key: words.get(1).filter(|_| matches!(verb, C::Keys | C::Publish(_))).map_or(&[], |word| word),
+            bytes: size_of_words(words),
+            outcome: if is_error(reply) { Outcome::Rejected } else { Outcome::Done },
+            took,
+            waited: Duration::ZERO,
+            attempts: 0,
+            forwarded_to: None,
+            redis: RedisCall {
+                command,
+                script: String::new(),
+                user: operations.caller().user_name(),
+                client_address: client.address(),
+                client_name: client.name(),
+            },
+        });
+    }
+
+    /// Follows a change of the table, or of the client's name. Without a name, its library counts.
+    pub(super) fn update_recorder(&mut self) {
+        let client = &self.registration.client;
+        let name = Some(client.presence.name()).filter(|name| !name.is_empty());
+        let name = name.unwrap_or_else(|| client.state.lock().library.clone());
+        self.recorder = CommandRecorder::new(self.server.operations.node(), &self.table, &name);
+    }
+}

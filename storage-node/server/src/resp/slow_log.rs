@@ -1,0 +1,56 @@
+//! SLOWLOG: the Redis commands among the slow operations of all nodes.
+
+use bytes::Bytes;
+use commands::Reply;
+use commands::arguments::{is, parse_integer, rest, word};
+use futures::StreamExt as _;
+use proto::v1::{ListSlowOperationsRequest, ResetSlowLogRequest, SlowOperation};
+use storage_node::security::access::Action;
+
+use super::RespServer;
+use super::command_batch::OPERATION_TIMEOUT;
+use super::errors::CommandError;
+
+const DEFAULT_ENTRIES: usize = 10;
+
+/// SLOWLOG GET [count], LEN and RESET
+pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+    if is(word(words, 1), "RESET") {
+        server.operations.admit(Action::Administer)?;
+        let member = server.operations.member()?;
+        member.ask_nodes(member.node_ids(), ResetSlowLogRequest {}).boxed().count().await;
+        return Ok(Reply::OK);
+    }
+    let count = match rest(words, 2) {
+        [] => DEFAULT_ENTRIES,
+        [count] => match parse_integer(count) {
+            Some(count @ -1..) => usize::try_from(count).unwrap_or(usize::MAX),
+            _ => return Err(CommandError::new("count should be greater than or equal to -1")),
+        },
+        _ => return Err(commands::Error::arity("slowlog|get").into()),
+    };
+    let context = server.operations.context(OPERATION_TIMEOUT);
+    let listed = server.operations.admin(&context, ListSlowOperationsRequest::default()).await?;
+    let is_visible =
+        |slow: &SlowOperation| !slow.command.is_empty() && server.permits(Action::UseTable(&slow.table));
+    let visible = listed.operations.into_iter().filter(is_visible);
+    if is(word(words, 1), "LEN") {
+        return Ok(Reply::count(visible.count()));
+    }
+    Ok(Reply::Array(visible.take(count).map(entry).collect()))
+}
+
+/// Values are not recorded. So the words are the command, the digest of its script, and its first key.
+fn entry(slow: SlowOperation) -> Reply {
+    // Nodes have no common counter. This id grows with the time, and rarely repeats.
+    let id = slow.ended_ms * 1_000 + slow.took_us % 1_000;
+    let words = [slow.command.into(), slow.script.into(), slow.key.unwrap_or_default()];
+    Reply::Array(vec![
+        Reply::length(id),
+        Reply::length(slow.ended_ms / 1_000),
+        Reply::length(slow.took_us),
+        Reply::Array(words.into_iter().filter(|word| !word.is_empty()).map(Reply::Bulk).collect()),
+        Reply::bulk(slow.client_address),
+        Reply::bulk(slow.client_name),
+    ])
+}

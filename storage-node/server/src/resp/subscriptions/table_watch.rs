@@ -1,0 +1,157 @@
+//! The watch that feeds a connection's keyspace notifications for one table.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt};
+use placement::empty_key::redis_key;
+use proto::v1::event::Kind;
+use proto::v1::{BeginWatch, Event, Failure};
+use storage_node::watch::Watch;
+
+use super::notifications::{Notification, WatchedKeys};
+use crate::Operations;
+
+const WATCH_START_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before a failed watch is resumed.
+const WATCH_RESTART_DELAY: Duration = Duration::from_millis(100);
+
+pub struct TableWatch {
+    operations: Operations,
+    table: String,
+    state: State,
+    /// The resume token of the last response.
+    token: Bytes,
+    /// With their ids.
+    interests: BTreeMap<WatchedKeys, u64>,
+    next_id: u64,
+    /// Changes that were received and not yet returned. Each can have several events, separated by spaces.
+    changes: VecDeque<Notification>,
+}
+
+enum State {
+    /// The watch starts after this delay.
+    Stopped(Duration),
+    Starting(BoxFuture<'static, Result<Watch, Failure>>),
+    Running(Box<Watch>),
+}
+
+impl TableWatch {
+    /// A watch that starts with [`Self::start`] or [`Self::receive`].
+    pub fn new(operations: Operations, table: String) -> Self {
+        Self {
+            operations,
+            table,
+            state: State::Stopped(Duration::ZERO),
+            token: Bytes::new(),
+            interests: BTreeMap::new(),
+            next_id: 0,
+            changes: VecDeque::new(),
+        }
+    }
+
+    /// The approximate memory of the watch.
+    pub fn held_bytes(&self) -> usize {
+        let watch = if let State::Running(watch) = &self.state { watch.held_bytes() } else { 0 };
+        watch + self.changes.len() * size_of::<Event>()
+    }
+
+    /// Adapts the interests.
+    pub fn update(&mut self, wanted: BTreeSet<WatchedKeys>) -> Result<(), Failure> {
+        if matches!(self.state, State::Starting(_)) && !self.interests.keys().eq(&wanted) {
+            self.state = State::Stopped(Duration::ZERO);
+        }
+        for (_, id) in self.interests.extract_if(.., |keys, _| !wanted.contains(keys)) {
+            if let State::Running(watch) = &mut self.state {
+                watch.remove(id)?;
+            }
+        }
+        for keys in wanted {
+            if self.interests.contains_key(&keys) {
+                continue;
+            }
+            self.next_id += 1;
+            if let State::Running(watch) = &mut self.state {
+                watch.add(keys.interest(self.next_id))?;
+            }
+            self.interests.insert(keys, self.next_id);
+        }
+        Ok(())
+    }
+
+    /// Starts or resumes the watch, unless it runs. Cancel safe.
+    pub async fn start(&mut self) -> Result<(), Failure> {
+        if let State::Stopped(delay) = self.state {
+            self.state = State::Starting(self.begin_after(delay));
+        }
+        if let State::Starting(starting) = &mut self.state {
+            let started = starting.await;
+            self.state = State::Stopped(WATCH_RESTART_DELAY);
+            self.state = State::Running(Box::new(started?));
+        }
+        Ok(())
+    }
+
+    /// Waits until there is a notification. After an error, some may be lost. Cancel safe.
+    pub async fn receive(&mut self) -> Result<(), Failure> {
+        while self.changes.is_empty() {
+            match self.read_response().await {
+                Err(failure) if failure.is_transient() => self.state = State::Stopped(WATCH_RESTART_DELAY),
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The key of the next notification.
+    pub fn next_key(&self) -> Option<&Bytes> {
+        self.changes.front().map(|change| &change.key)
+    }
+
+    /// Takes the next notification.
+    pub fn pop(&mut self) -> Option<Notification> {
+        let change = self.changes.front_mut()?;
+        let Some(end) = change.event.iter().position(|byte| *byte == b' ') else {
+            return self.changes.pop_front();
+        };
+        Some(Notification { key: change.key.clone(), event: change.event.split_to(end + 1).slice(..end) })
+    }
+
+    async fn read_response(&mut self) -> Result<(), Failure> {
+        self.start().await?;
+        if let State::Running(watch) = &mut self.state {
+            let response = watch.next().await?;
+            self.token = response.token;
+            self.changes = response.events.into_iter().filter_map(change_of).collect();
+        }
+        Ok(())
+    }
+
+    fn begin_after(&self, delay: Duration) -> BoxFuture<'static, Result<Watch, Failure>> {
+        let operations = self.operations.clone();
+        let begin = BeginWatch {
+            table: self.table.clone(),
+            token: self.token.clone(),
+            interests: self.interests.iter().map(|(keys, id)| keys.interest(*id)).collect(),
+            ..BeginWatch::default()
+        };
+        async move {
+            tokio::time::sleep(delay).await;
+            Watch::begin(&operations.member()?.router, &operations.context(WATCH_START_TIMEOUT), begin).await
+        }
+        .boxed()
+    }
+}
+
+fn change_of(event: Event) -> Option<Notification> {
+    let implied = match event.kind() {
+        Kind::Put => "set",
+        Kind::Delete => "del",
+        Kind::Expire => "expired",
+        // Redis sends no notification for FLUSHDB.
+        Kind::Clear | Kind::Item => return None,
+    };
+    let events = event.redis_events.map_or(implied.into(), Bytes::from);
+    (!events.is_empty()).then(|| Notification { key: redis_key(event.key), event: events })
+}

@@ -1,0 +1,235 @@
+//! The keys of one table that the connections of this node have read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher as _};
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use placement::empty_key::redis_key;
+use placement::{BucketCount, Slot};
+use proto::v1::Event;
+use proto::v1::event::Kind;
+use storage_node::watch::Subject;
+use storage_node::watch::shared::Consumer;
+use tokio::task::coop::consume_budget;
+
+use super::invalidations::Invalidations;
+use crate::connection_memory::MemoryReservation;
+
+/// With more tracked keys, a connection must drop its cache and begin again.
+const MAX_TRACKED_BYTES: usize = 32 << 20;
+const TRACKED_KEY_BYTES: usize = 160;
+
+pub struct TrackedTable {
+    buckets: BucketCount,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By the id of the connection.
+    readers: BTreeMap<u64, Reader>,
+    /// Each tracked key with each of its readers.
+    keys: BTreeSet<(Bytes, u64)>,
+    /// The prefixes of the readers that get broadcasts.
+    prefixes: BTreeMap<u64, BTreeSet<Bytes>>,
+    /// The revision of the last change in each cell of keys. A change can arrive before the response of a read.
+    changed: Vec<u64>,
+}
+
+struct Reader {
+    invalidations: Arc<Invalidations>,
+    /// With the revision of the first read.
+    keys: BTreeMap<Bytes, u64>,
+    memory: MemoryReservation,
+}
+
+impl TrackedTable {
+    pub(super) fn new(buckets: BucketCount) -> Self {
+        let changed = vec![0; usize::from(Slot::COUNT)];
+        Self { buckets, state: Mutex::new(State { changed, ..State::default() }) }
+    }
+
+    /// Adds a connection, or changes its prefixes.
+    pub(super) fn add(
+        &self,
+        id: u64,
+        invalidations: &Arc<Invalidations>,
+        memory: MemoryReservation,
+        prefixes: &BTreeSet<Bytes>,
+    ) {
+        let mut state = self.state.lock();
+        let reader = Reader { invalidations: Arc::clone(invalidations), keys: BTreeMap::new(), memory };
+        state.readers.entry(id).or_insert(reader);
+        if !prefixes.is_empty() {
+            state.prefixes.insert(id, prefixes.clone());
+        }
+    }
+
+    pub(super) fn remove(&self, id: u64) {
+        let mut state = self.state.lock();
+        state.invalidate_all(id);
+        state.readers.remove(&id);
+        state.prefixes.remove(&id);
+    }
+
+    /// Tracks a key that a connection has read at this revision.
+    pub(super) fn record_read(&self, id: u64, key: &[u8], revision: u64) {
+        let state = &mut *self.state.lock();
+        let Some(reader) = state.readers.get_mut(&id).filter(|reader| !reader.keys.contains_key(key)) else {
+            return;
+        };
+        if let Some(changed) = state.changed.get(self.cell_of(key)).filter(|changed| **changed > revision) {
+            reader.invalidations.add(key, *changed);
+        } else if reader.memory.bytes() < MAX_TRACKED_BYTES
+            && reader.memory.grow(TRACKED_KEY_BYTES + key.len()).is_ok()
+        {
+            let key = Bytes::copy_from_slice(key);
+            reader.keys.insert(key.clone(), revision);
+            state.keys.insert((key, id));
+        } else {
+            state.invalidate_all(id);
+        }
+    }
+
+    /// Invalidates a key for the connection that has written it.
+    pub(super) fn record_write(&self, id: u64, key: &[u8], revision: u64) {
+        self.state.lock().invalidate(id, key, revision);
+    }
+
+    fn apply(&self, event: &Event) {
+        let state = &mut *self.state.lock();
+        if event.kind() == Kind::Clear {
+            let cells = state.changed.get_mut(event.first_slot as usize..=event.last_slot as usize);
+            cells.unwrap_or_default().fill(event.revision);
+            let readers: Vec<u64> = state.readers.keys().copied().collect();
+            readers.into_iter().for_each(|id| state.invalidate_all(id));
+            return;
+        }
+        let key = redis_key(event.key.clone());
+        if let Some(changed) = state.changed.get_mut(self.cell_of(&key)) {
+            *changed = event.revision;
+        }
+        let readers: Vec<u64> =
+            state.keys.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, id)| *id).collect();
+        readers.into_iter().for_each(|id| state.invalidate(id, &key, event.revision));
+        for (id, prefixes) in &state.prefixes {
+            let closest = prefixes.range::<[u8], _>((Unbounded, Included(&key[..]))).next_back();
+            if closest.is_some_and(|prefix| key.starts_with(prefix))
+                && let Some(reader) = state.readers.get(id)
+            {
+                reader.invalidations.add(&key, event.revision);
+            }
+        }
+    }
+
+    /// Revisions are comparable within a bucket. Its keys are spread over as many cells as it has slots.
+    fn cell_of(&self, key: &[u8]) -> usize {
+        let slots = self.buckets.slots_of(self.buckets.bucket_of_key(key));
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        usize::from(*slots.start()) + hasher.finish() as usize % slots.len()
+    }
+}
+
+impl Consumer for TrackedTable {
+    const SUBJECT: Subject = Subject::Changes;
+    const CONTACT_INTERVAL: Duration = Duration::from_secs(3);
+
+    async fn consume(&self, events: Vec<Event>) {
+        for event in merge_clears(events) {
+            self.apply(&event);
+            consume_budget().await;
+        }
+    }
+}
+
+/// A clear has an event for each bucket, but needs only one invalidation.
+fn merge_clears(mut events: Vec<Event>) -> Vec<Event> {
+    events.dedup_by(|next, last| {
+        let continues = next.kind() == Kind::Clear
+            && last.kind() == Kind::Clear
+            && next.revision == last.revision
+            && next.first_slot == last.last_slot + 1;
+        if continues {
+            last.last_slot = next.last_slot;
+        }
+        continues
+    });
+    events
+}
+
+impl State {
+    /// Invalidates a key for a connection, if it has read it before this revision.
+    fn invalidate(&mut self, id: u64, key: &[u8], revision: u64) {
+        if let Some(reader) = self.readers.get_mut(&id)
+            && reader.keys.get(key).is_some_and(|read| *read < revision)
+            && let Some((key, _)) = reader.keys.remove_entry(key)
+        {
+            // Releasing memory never fails.
+            let _ = reader.memory.resize(reader.memory.bytes().saturating_sub(TRACKED_KEY_BYTES + key.len()));
+            reader.invalidations.add(&key, revision);
+            self.keys.remove(&(key, id));
+        }
+    }
+
+    fn invalidate_all(&mut self, id: u64) {
+        let Some(reader) = self.readers.get_mut(&id) else { return };
+        for key in std::mem::take(&mut reader.keys).into_keys() {
+            self.keys.remove(&(key, id));
+        }
+        // Releasing memory never fails.
+        let _ = reader.memory.resize(0);
+        reader.invalidations.add_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage_node::observability::Protocol;
+
+    use super::super::Invalidation;
+    use super::*;
+    use crate::connection_memory::ConnectionMemory;
+    use crate::connections::{ClientConnection, Connections};
+
+    fn table(max_bytes: usize) -> (TrackedTable, Arc<Invalidations>) {
+        let permit = Connections::new(1, max_bytes).admit(ClientConnection::local(Protocol::Redis)).unwrap();
+        let memory = ConnectionMemory::new(permit);
+        let invalidations = Arc::new(Invalidations::new(memory.empty_reservation()));
+        let table = TrackedTable::new(BucketCount::new(4).unwrap());
+        table.add(1, &invalidations, memory.empty_reservation(), &BTreeSet::new());
+        (table, invalidations)
+    }
+
+    #[test]
+    fn only_a_later_change_invalidates_a_read_whichever_arrives_first() {
+        for (revision, expected) in [(5, vec![]), (6, vec![Invalidation::Key("k".into())])] {
+            for is_change_first in [false, true] {
+                let (table, invalidations) = table(1 << 20);
+                let change = Event { key: "k".into(), revision, ..Event::default() };
+                if is_change_first {
+                    table.apply(&change);
+                }
+                table.record_read(1, b"k", 5);
+                if !is_change_first {
+                    table.apply(&change);
+                }
+                assert_eq!(invalidations.take(), expected);
+                table.apply(&Event { revision: 7, ..change });
+                assert_eq!(invalidations.take().len(), 1 - expected.len(), "a read is invalidated once");
+            }
+        }
+    }
+
+    #[test]
+    fn a_connection_without_memory_must_drop_its_cache() {
+        let (table, invalidations) = table(1 << 20);
+        (0..20_000_u32).for_each(|number| table.record_read(1, &number.to_be_bytes(), 1));
+        assert_eq!(invalidations.take(), [Invalidation::All]);
+        assert!(table.state.lock().keys.len() < 10_000);
+    }
+}
