@@ -42,10 +42,12 @@ install_jars() {
 install_jedis() { install_jars jedis "$1"; }
 install_spring() { install_jars spring "$1"; }
 install_spring-session() { install_jars spring-session "$1"; }
+install_redisson() { install_jars redisson "$1"; }
 install_kafka() { install_jars kafka "$1"; }
 
 # An older version of Go must not download another one.
 install_go() { (cd "$here/go" && GOTOOLCHAIN=local go build -o "$1" ./...); }
+install_redis-exporter() { GOTOOLCHAIN=local go -C "$here/redis-exporter" build -o "$1" tool; }
 
 # Only the source archives of the Python packages have their tests. The tests of asynq are built with
 # the versions in its own go.mod.
@@ -70,7 +72,8 @@ install_packages() {
 install_node() { install_packages node "$1"; }
 install_azurite() { install_packages azurite "$1"; }
 
-[ $# -gt 0 ] || set -- python python-applications python-outages jedis spring spring-session kafka go node
+[ $# -gt 0 ] ||
+    set -- python python-applications python-outages jedis spring spring-session redisson kafka go redis-exporter node
 for name in "$@"; do
     case $name in
         python) prepare_python python python/requirements.txt ;;
@@ -78,7 +81,8 @@ for name in "$@"; do
         python-outages) prepare_python python-outages python/outages.txt ;;
         python-suites) prepare_python python-suites suites/requirements.txt ;;
         suites) prepare suites sources.txt ../go/go.mod ;;
-        go) prepare go go.mod go.sum rounds.go asynq/main.go asynq-kills/main.go ;;
+        go) prepare go go.mod go.sum rounds.go "$here"/go/*/*.go ;;
+        redis-exporter) prepare redis-exporter go.mod go.sum ;;
         node | azurite) prepare "$name" package-lock.json ;;
         *) prepare "$name" pom.xml ;;
     esac

@@ -7,6 +7,8 @@
 //!   scripts        clients and frameworks of other languages, with the programs in e2e/clients
 //!   loss           each client while a node is killed
 //!   applications   job queues, sessions, caches, rate limits and locks with their default settings
+//!   failover       jobs, client-side caches, locks and messages while the leader is killed
+//!   exporter       the metrics of redis_exporter
 //!   suites         the test suites of redis-py, RQ and asynq
 //! ```
 //!
@@ -15,6 +17,8 @@
 mod applications;
 mod command_lines;
 mod crates;
+mod exporter;
+mod failover;
 mod listeners;
 mod loss;
 pub mod scripts;
