@@ -54,7 +54,7 @@ fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    is_found("missing-vote-guard", 133, 200)
+    is_found("missing-vote-guard", 148, 200)
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn finds_a_pipeline_that_continues_after_a_failure() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_pops_for_clients_that_have_left() -> anyhow::Result<()> {
-    is_found("pop-without-client", 21, 60)
+    is_found("pop-without-client", 31, 60)
 }
 
 #[test]
