@@ -46,7 +46,8 @@ async fn the_messages_of_commits_arrive_in_the_order_of_the_log() -> anyhow::Res
     let mut by_pattern = open(&cluster, other).await?;
     expect(&mut by_pattern, "PSUBSCRIBE o*r", "psubscribe o*r 1").await?;
     expect(&mut publisher, PUBLISH_NEXT, "4").await?;
-    expect(&mut by_pattern, "PUNSUBSCRIBE", "pmessage o*r order 2").await?;
+    expect_message(&mut by_pattern, "pmessage o*r order 2").await?;
+    expect(&mut by_pattern, "PUNSUBSCRIBE", "punsubscribe o*r 0").await?;
     for command in ["MULTI", "INCRBY number 2", "PUBLISH order 3", "SPUBLISH order shard"] {
         run(&mut publisher, command).await?;
     }
