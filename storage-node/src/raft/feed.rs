@@ -57,8 +57,7 @@ struct Index {
     /// Ranges, and messages.
     others: Vec<Arc<Queue>>,
     running: bool,
-    /// Changes up to this revision may be missing in all queues, because some happened in another
-    /// partition.
+    /// Changes up to this revision may be missing in all queues.
     complete_since: u64,
 }
 
@@ -114,22 +113,19 @@ impl Feed {
         self.arrived.notify_one();
     }
 
-    /// Marks a gap: the state was replaced, so the next changes do not follow the previous ones.
-    pub fn mark_gap(&self) {
-        let mut inbox = self.inbox.lock();
-        inbox.changes.clear();
-        inbox.gap = inbox.has_subscribers;
-    }
-
-    /// Marks changes up to this revision as missing in all queues: another partition was merged
-    /// into this one, or history has just been enabled. Watches that have not sent them yet read
-    /// them from history, or learn that they are not available.
+    /// Marks changes up to this revision as missing in all queues: a snapshot was installed, another
+    /// partition was merged into this one, or history has just been enabled. Watches that have not sent
+    /// them yet read them from history, or learn that they are not available.
     pub fn mark_incomplete(&self, counter: u64) {
         let mut index = self.index.lock();
         index.complete_since = counter;
         // Immediately, not with the next dispatch: the new ownership is published before that.
         index.queues().for_each(|queue| queue.clear_up_to(counter));
-        self.mark_gap();
+        let mut inbox = self.inbox.lock();
+        inbox.changes.clear();
+        inbox.gap = inbox.has_subscribers;
+        // The dispatcher may take the gap before the next call of `publish`.
+        inbox.counter = counter;
     }
 
     /// Closes the feed. There will be no more changes.
@@ -474,8 +470,9 @@ mod tests {
         let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
         let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal, memory());
         feed.publish(fresh(1, "a"), 1);
+        feed.mark_incomplete(50);
+        // The first change has woken the dispatcher.
         sorted(&feed, 1).await;
-        feed.mark_gap();
         feed.publish(Vec::new(), 50);
         sorted(&feed, 50).await;
         assert_eq!(revisions(&all, 1, 50), None);

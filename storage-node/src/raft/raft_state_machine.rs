@@ -337,7 +337,7 @@ impl StateMachine {
         }
         self.state = state;
         self.membership = membership;
-        self.applied.feed().mark_gap();
+        self.applied.feed().mark_incomplete(self.state.progress().counter);
         self.applied.publish(self.group, &mut self.state);
         if self.state.descriptor().is_some() {
             // Triggers a search for expired items. The meta group has none.
