@@ -18,6 +18,7 @@ use state_machine::partition::history::configured_retention;
 use state_machine::watch::resume_token::{self, RangePosition};
 use tokio::time::Instant;
 
+use self::buffered_events::BufferedEvents;
 use self::partitions::watched_partition;
 use super::Subject;
 use super::partition_watch::{
@@ -32,6 +33,7 @@ use crate::router::{Context, Router};
 use crate::seams::clock;
 use crate::security::access::{Action, Caller};
 
+mod buffered_events;
 mod partitions;
 
 /// The maximum number of interests of a watch.
@@ -87,16 +89,6 @@ pub struct Watch {
     without_contact: BTreeSet<PartitionId>,
     /// Watches of messages are not counted.
     gauge: Option<OpenWatch>,
-}
-
-/// Events of one partition that were read but not sent yet.
-struct BufferedEvents {
-    partition: PartitionId,
-    /// The position before these events.
-    positions: Vec<RangePosition>,
-    events: VecDeque<Event>,
-    /// The initial items of the table are complete with the last of these events.
-    items_sent: bool,
 }
 
 /// Counts an open watch in the metrics until it is dropped.
@@ -348,7 +340,7 @@ impl Watch {
     /// The current position. Events that were read but not sent do not count.
     pub(super) fn positions(&self) -> impl Iterator<Item = RangePosition> {
         self.partitions.iter().flat_map(|(id, state)| match &self.buffered {
-            Some(buffered) if buffered.partition == *id => buffered.positions(),
+            Some(buffered) if buffered.partition == *id => buffered.positions.clone(),
             _ => state.source.positions().to_vec(),
         })
     }
@@ -491,32 +483,6 @@ impl Watch {
     }
 }
 
-impl BufferedEvents {
-    /// Takes up to `max_events` events, and any more events of the same revision as the last one,
-    /// because a token cannot point into a revision.
-    fn take(&mut self, max_events: usize) -> Vec<Event> {
-        let mut events: Vec<Event> = Vec::new();
-        while let Some(next) = self.events.front() {
-            let same = events.last().is_some_and(|last| last.revision == next.revision);
-            if events.len() >= max_events && !same {
-                break;
-            }
-            events.extend(self.events.pop_front());
-        }
-        if let Some(last) = events.last() {
-            for position in &mut self.positions {
-                position.after = position.after.max(last.revision);
-            }
-        }
-        events
-    }
-
-    /// The position after the events that have been sent.
-    fn positions(&self) -> Vec<RangePosition> {
-        self.positions.clone()
-    }
-}
-
 impl OpenWatch {
     fn begin(metrics: &Arc<Metrics>) -> Self {
         metrics.watches.inc();
@@ -567,35 +533,4 @@ fn restart_needed() -> Failure {
     let message =
         "the partitions or the interests changed before all initial items were sent: restart the watch";
     Failure::new(Reason::Interrupted, message)
-}
-
-#[cfg(test)]
-mod tests {
-    use placement::{Bucket, BucketRange};
-
-    use super::*;
-
-    #[test]
-    fn a_watch_can_resume_after_each_part_of_a_batch() {
-        let range = |first, last| BucketRange { first: Bucket(first), last: Bucket(last) };
-        let before = vec![
-            RangePosition { buckets: range(0, 3), after: 4 },
-            RangePosition { buckets: range(4, 7), after: 6 },
-        ];
-        let event = |revision| Event { revision, ..Event::default() };
-        let events = [5, 7, 7, 8].map(event).into();
-        let mut rest =
-            BufferedEvents { partition: PartitionId(1), positions: before, events, items_sent: false };
-        let mut taken = Vec::new();
-        while !rest.events.is_empty() {
-            let revisions: Vec<u64> = rest.take(1).iter().map(|event| event.revision).collect();
-            taken.push((
-                revisions,
-                rest.positions().iter().map(|position| position.after).collect::<Vec<_>>(),
-            ));
-        }
-        // The position of buckets that were ahead does not move back, and events of one revision
-        // stay together.
-        assert_eq!(taken, [(vec![5], vec![5, 6]), (vec![7, 7], vec![7, 7]), (vec![8], vec![8, 8])]);
-    }
 }
