@@ -145,18 +145,31 @@ impl Import {
     /// Imports the file.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let mut passes = self.passes(global)?.into_iter();
+        // All passes share the listener, so that no signal is lost between them.
+        let mut interrupt = None;
         while let Some(pass) = passes.next() {
-            let exit = self.run_pass(pass, global, out).await?;
-            if exit != Exit::Done {
+            let exit = self.run_pass(pass, &mut interrupt, global, out).await;
+            if !matches!(exit, Ok(Exit::Done)) {
                 passes.for_each(|later| note(format_args!("not imported yet: database {}", later.database)));
-                return Ok(exit);
+                return exit;
             }
         }
         Ok(Exit::Done)
     }
 
-    async fn run_pass(&self, pass: Pass, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
+    async fn run_pass(
+        &self,
+        pass: Pass,
+        interrupt: &mut Option<Interrupt>,
+        global: &Global,
+        out: &mut Output,
+    ) -> anyhow::Result<Exit> {
         let mut source = self.open(pass, global)?;
+        let tracker = Arc::new(Tracker::new(source.kind, source.from));
+        // If the next steps fail, the earlier databases need not be imported again.
+        if let Some(file) = &mut source.file {
+            file.save_checkpoint(&tracker);
+        }
         let client = global.connect_with_map_watch().await?;
         let described = describe_or_create(&client.admin(), &source.table).await?;
         let workers = worker_count(described.partitions.len());
@@ -169,8 +182,10 @@ impl Import {
             chunk_items: chunk_items(max_rate, workers),
             pass,
         };
-        let interrupt = Interrupt::listen()?;
-        let tracker = Arc::new(Tracker::new(source.kind, source.from));
+        let interrupt = match interrupt {
+            Some(listening) => listening,
+            None => interrupt.insert(Interrupt::listen()?),
+        };
         let stop = watch::Sender::new(false);
         let (dispatcher, queues) =
             Dispatcher::new(source.reader, Arc::clone(&tracker), stop.subscribe(), options, workers);
@@ -254,7 +269,7 @@ async fn monitor(
     mut file: Option<&mut SourceFile>,
     end: Option<u64>,
     show: ShowProgress,
-    mut interrupt: Interrupt,
+    interrupt: &mut Interrupt,
     stop: &watch::Sender<bool>,
 ) -> anyhow::Result<bool> {
     let mut progress = Progress::new(show);
@@ -308,7 +323,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("items.jsonl");
         std::fs::write(&path, "one\ntwo\n").unwrap();
-        let checkpoint = Checkpoint::new(&path, File::open(&path).unwrap(), "t");
+        let checkpoint = Checkpoint::new(&path, File::open(&path).unwrap(), "t", None);
         let mut known = SourceFile { follows_others: false, checkpoint, is_resumable: true };
         let tracker = Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST);
         let chunk = tracker.open_chunk(Position::FIRST);

@@ -13,6 +13,7 @@ use e2e::{Cluster, ClusterOptions, Scenario};
 use rand::RngExt as _;
 
 use crate::bulk::items_of;
+use crate::redis_transcript::expect;
 
 const STRING_COUNT: u32 = 20_000;
 /// These, two more strings and the collections, as a summary shows their number.
@@ -108,6 +109,31 @@ async fn each_database_is_imported_into_its_own_table() -> anyhow::Result<()> {
         imported.failed_with(0, &format!("importing database {database} into table {table}"))?;
         imported.failed_with(0, &format!("not imported: 1 key in database {other}"))?;
     }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
+async fn an_import_resumes_with_the_database_in_which_it_stopped() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("resumed import of databases")?;
+    let redis = RedisServer::start(&["--repl-diskless-sync-delay", "0"]).await?;
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    let too_long = "k".repeat(70_000);
+    for (database, key) in [("0", "k"), ("2", &too_long), ("3", "k")] {
+        select(redis.address(), database).await?.command(&["SET", key, "imported"]).await?;
+    }
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("dump.rdb").display().to_string();
+    let port = redis.address().port().to_string();
+    programs::run("redis-cli", &["-p", &port, "--rdb", &file], b"").await?.success()?;
+
+    let stopped = trilith(&cluster.endpoints(), &["import", &file]).await?;
+    stopped.failed_with(1, "not imported yet: database 3")?;
+    let first = &mut select(cluster.redis_address(0)?, "0").await?;
+    expect(first, "GETSET k changed", "imported").await?;
+    trilith(&cluster.endpoints(), &["import", &file, "--resume", "--skip-bad"]).await?.exited_with(0)?;
+    expect(first, "GET k", "changed").await?;
+    expect(&mut select(cluster.redis_address(0)?, "3").await?, "GET k", "imported").await?;
     cluster.finish()
 }
 

@@ -20,12 +20,15 @@ pub struct Checkpoint {
     path: PathBuf,
     file: File,
     table: String,
+    /// None: all databases are imported.
+    only_database: Option<u64>,
     saved: Option<Position>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct State {
     table: String,
+    only_database: Option<u64>,
     #[serde(flatten)]
     place: Position,
     /// CRC32C of the last [`COMPARED_BYTES`] before the position.
@@ -34,8 +37,14 @@ struct State {
 
 impl Checkpoint {
     /// Creates a checkpoint for an import of a file into a table. Nothing is written yet.
-    pub fn new(path: &Path, file: File, table: &str) -> Self {
-        Self { path: path.with_added_extension("import"), file, table: table.to_owned(), saved: None }
+    pub fn new(path: &Path, file: File, table: &str, only_database: Option<u64>) -> Self {
+        Self {
+            path: path.with_added_extension("import"),
+            file,
+            table: table.to_owned(),
+            only_database,
+            saved: None,
+        }
     }
 
     /// The path of the checkpoint file.
@@ -65,6 +74,12 @@ impl Checkpoint {
                 format!("{path} belongs to an import into the table {:?}, not {:?}", state.table, self.table);
             return Err(UsageError(why).into());
         }
+        if state.only_database != self.only_database {
+            let option = state
+                .only_database
+                .map_or("neither --db nor --table".to_owned(), |number| format!("--db {number}"));
+            return Err(UsageError(format!("{path} belongs to an import with {option}")).into());
+        }
         let same = self.file.metadata()?.len() >= state.place.offset
             && checksum_before(&self.file, state.place.offset)? == state.before;
         anyhow::ensure!(
@@ -78,7 +93,8 @@ impl Checkpoint {
     pub fn save(&mut self, place: Position) -> anyhow::Result<()> {
         if self.saved != Some(place) {
             let before = checksum_before(&self.file, place.offset)?;
-            checkpoint_file::save(&self.path, &State { table: self.table.clone(), place, before })?;
+            let state = State { table: self.table.clone(), only_database: self.only_database, place, before };
+            checkpoint_file::save(&self.path, &state)?;
             self.saved = Some(place);
         }
         Ok(())
@@ -107,7 +123,7 @@ mod tests {
     fn only_an_import_of_the_same_file_is_resumed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("items.jsonl");
-        let open = |table| Checkpoint::new(&path, File::open(&path).unwrap(), table);
+        let open = |table| Checkpoint::new(&path, File::open(&path).unwrap(), table, Some(3));
         fs::write(&path, "one\ntwo\nthr").unwrap();
         let place = Position { offset: 8, number: 3 };
         assert!(open("t").load().unwrap_err().to_string().contains("without --resume"));
@@ -115,6 +131,8 @@ mod tests {
         fs::write(&path, "one\ntwo\nthree\nfour\n").unwrap();
         assert_eq!(open("t").load().unwrap(), place);
         assert!(open("other").load().unwrap_err().to_string().contains("the table \"t\""));
+        let of_all = Checkpoint { only_database: None, ..open("t") };
+        assert!(of_all.load().unwrap_err().to_string().contains("with --db 3"));
         for changed in ["one\nTWO\nthree\n", "one\n"] {
             fs::write(&path, changed).unwrap();
             assert!(open("t").load().unwrap_err().to_string().contains("has changed"));

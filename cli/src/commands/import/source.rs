@@ -136,7 +136,8 @@ impl Import {
         if !data.is_file() {
             return self.stream(kind, &name, table, || format.read_stream(BufReader::new(file), selection));
         }
-        let checkpoint = Checkpoint::new(&self.file, file.try_clone()?, &table);
+        let only_database = (!pass.is_one_of_all).then_some(pass.database);
+        let checkpoint = Checkpoint::new(&self.file, file.try_clone()?, &table, only_database);
         let from = (self.resume && pass.is_first).then(|| checkpoint.load()).transpose()?;
         if from.is_none() && checkpoint.exists() {
             note(format_args!(
