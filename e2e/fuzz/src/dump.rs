@@ -17,12 +17,11 @@ const USES: [&str; 9] = [
 ];
 
 pub fn run(value: &[u8]) {
-    let mut payload = [value, &[10, 0]].concat();
-    payload.extend(crc_fast::checksum(commands::rdb::CHECKSUM, &payload).to_le_bytes());
+    let payload = commands::rdb::dump_payload(value.to_vec());
     let store = &mut MemoryStore::default();
     store.run_line("SET k earlier");
     let before = store.items.clone();
-    match restore(store, "k", payload.into()) {
+    match restore(store, "k", payload) {
         Ok(_) => {}
         Err(commands::Error::Rejected(_)) => return assert!(store.items == before && store.pages.is_empty()),
         // A real store rolls back.

@@ -51,9 +51,7 @@ fn dump(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         payload.put_u8(encoder.code());
         encoder.finish(&mut payload);
     }
-    payload.put_u16_le(rdb::VERSION);
-    payload.put_u64_le(crc_fast::checksum(rdb::CHECKSUM, &payload));
-    Ok(Reply::Bulk(payload.into()))
+    Ok(Reply::Bulk(rdb::dump_payload(payload)))
 }
 
 fn encode_collection(context: &mut Context<'_>, key: &Bytes, item: Item) -> Result<CollectionEncoder> {
@@ -191,9 +189,8 @@ mod tests {
     use crate::transcript::check;
 
     fn restore(store: &mut MemoryStore, value: &[u8]) -> Result<Reply> {
-        let mut payload = [value, &[10, 0]].concat();
-        payload.put_u64_le(crc_fast::checksum(rdb::CHECKSUM, &payload));
-        let words = ["RESTORE".into(), "copy".into(), "0".into(), payload.into(), "REPLACE".into()];
+        let payload = rdb::dump_payload(value.to_vec());
+        let words = ["RESTORE".into(), "copy".into(), "0".into(), payload, "REPLACE".into()];
         store.run(MemoryStore::environment(None), &words)
     }
 

@@ -13,7 +13,7 @@ use crc_fast::CrcAlgorithm;
 pub use self::collection::{ElementReader, collection_encoding};
 pub use self::input::{RdbInput, invalid};
 pub use self::layout::{Part, record_layout, value_layout};
-pub use self::output::{CollectionEncoder, put_length, put_text};
+pub use self::output::{CollectionEncoder, dump_payload, put_length, put_text};
 
 mod collection;
 mod input;

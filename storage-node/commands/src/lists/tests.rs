@@ -57,3 +57,20 @@ fn only_blocking_commands_wait_for_an_element() {
         assert_eq!(result == Err(Error::Blocked(words)), blocking.contains(&line), "{line}");
     }
 }
+
+#[test]
+fn a_blocked_command_keeps_waiting_when_its_key_gets_another_type() {
+    let mut store = MemoryStore::default();
+    store.run_line("SET a text");
+    let mut context = Context::new(&mut store, MemoryStore::environment(None), 0);
+    context.may_block = true;
+    for line in
+        ["BLPOP a 0", "BLMOVE a b LEFT LEFT 0", "BLMPOP 0 1 a LEFT", "BZPOPMIN a 0", "BZMPOP 0 1 a MIN"]
+    {
+        let words = words_of(line);
+        for (has_blocked, error) in [(false, Error::wrong_type()), (true, Error::Blocked(words.clone()))] {
+            context.has_blocked = has_blocked;
+            assert_eq!(context.run(crate::find(&words[0]).unwrap(), &words), Err(error), "{line}");
+        }
+    }
+}

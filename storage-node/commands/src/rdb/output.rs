@@ -6,7 +6,7 @@ use std::str::FromStr;
 use bytes::{BufMut as _, Bytes};
 
 use self::stream::StreamEncoder;
-use super::{STRING, invalid};
+use super::{CHECKSUM, STRING, VERSION, invalid};
 use crate::Kind;
 
 mod stream;
@@ -59,6 +59,13 @@ impl CollectionEncoder {
         put_length(out, self.count);
         out.put_slice(&self.body);
     }
+}
+
+/// Completes the payload of DUMP, from the code of a type and a value.
+pub fn dump_payload(mut value: Vec<u8>) -> Bytes {
+    value.put_u16_le(VERSION);
+    value.put_u64_le(crc_fast::checksum(CHECKSUM, &value));
+    value.into()
 }
 
 pub fn put_length(out: &mut Vec<u8>, length: u64) {

@@ -1,8 +1,8 @@
 //! Redis commands from their syntax in `syntax.txt`.
 
 use bytes::Bytes;
-use commands::Reply;
 use commands::memory::MemoryStore;
+use commands::{Reply, rdb};
 use proto::OperationKind;
 use proto::v1::{CommandLine, ExecuteEnvironment, ExecuteRequest};
 use state_machine::partition::execution;
@@ -63,6 +63,7 @@ pub fn expand(syntax: &str, arguments: &mut Arguments) -> Vec<Bytes> {
         for _ in 0..if index % 2 == 1 { arguments.repetitions } else { 1 } {
             words.extend(part.split_whitespace().map(|word| match word.strip_prefix("$=") {
                 Some(kind) => dump(kind, arguments),
+                None if word == "$~" => compressed_list(arguments.repetitions),
                 None => expand_word(word, arguments).into(),
             }));
         }
@@ -97,6 +98,22 @@ fn dump(kind: &str, arguments: &mut Arguments) -> Bytes {
     let mut store = MemoryStore::default();
     store.run(MemoryStore::environment(None), &expand(syntax, arguments)).unwrap();
     let Reply::Bulk(payload) = store.run_line("dump k") else { panic!("{syntax} has no dump") };
+    payload
+}
+
+/// DUMP does not compress. This is a listpack of zeros in LZF, where each reference repeats 132 of them.
+fn compressed_list(references: usize) -> Bytes {
+    let length = 9 + 264 * references as u32;
+    let compressed =
+        [&[7], &length.to_le_bytes()[..], &[255, 255, 0, 1], &[0xe0, 255, 1].repeat(references), &[0, 255]]
+            .concat();
+    let mut payload = vec![18, 1, 2, 0xc3];
+    rdb::put_length(&mut payload, compressed.len() as u64);
+    rdb::put_length(&mut payload, length.into());
+    payload.extend(compressed);
+    let payload = rdb::dump_payload(payload);
+    let words = ["RESTORE".into(), "k".into(), "0".into(), payload.clone()];
+    assert_eq!(MemoryStore::default().run(MemoryStore::environment(None), &words), Ok(Reply::OK));
     payload
 }
 
