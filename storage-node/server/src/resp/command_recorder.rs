@@ -7,13 +7,16 @@ use commands::Reply;
 use storage_node::node::Node;
 use storage_node::observability::metrics::commands::{Calls, CommandMetrics, TableCommands};
 
+/// A connection keeps the metrics of this many commands at hand.
+const MAX_RECENT_COMMANDS: usize = 8;
+
 pub struct CommandRecorder {
     table: Arc<TableCommands>,
-    client: Calls,
-    last: Option<EqualCalls>,
+    client: Arc<Calls>,
+    recent: Vec<EqualCalls>,
 }
 
-/// Consecutive calls of a command with the same latency. A pipeline so updates the shared counters only once.
+/// Calls of a command with the same latency. A pipeline so updates the shared counters only once.
 struct EqualCalls {
     command: &'static str,
     metrics: Arc<CommandMetrics>,
@@ -26,26 +29,20 @@ impl CommandRecorder {
     pub fn new(node: &Node, table: &str, client: &str) -> Self {
         let operations = &node.metrics.operations;
         let table = Arc::clone(&operations.table(table, || true).commands);
-        Self { table, client: operations.clients.of(client), last: None }
+        Self { table, client: operations.clients.of(client), recent: Vec::new() }
     }
 
     /// Records an executed command. It may be missing until [`Self::flush`].
     pub fn record(&mut self, command: &'static str, took: Duration, reply: &Reply) {
-        if self.last.as_ref().is_some_and(|last| last.took != took || last.command != command) {
-            self.flush();
-            self.last.take_if(|last| last.command != command);
+        if let Some(calls) = self.recent.iter_mut().find(|calls| calls.command == command) {
+            return calls.add(took, reply, &self.client);
         }
-        let last = self.last.get_or_insert_with(|| EqualCalls {
-            command,
-            metrics: self.table.of(command),
-            took,
-            unrecorded: 0,
-        });
-        last.took = took;
-        last.unrecorded += 1;
-        if is_error(reply) {
-            last.metrics.failed.inc();
+        if self.recent.len() == MAX_RECENT_COMMANDS {
+            self.recent.remove(0).flush(&self.client);
         }
+        let mut calls = EqualCalls { command, metrics: self.table.of(command), took, unrecorded: 0 };
+        calls.add(took, reply, &self.client);
+        self.recent.push(calls);
     }
 
     /// Records a command that was not executed.
@@ -54,10 +51,27 @@ impl CommandRecorder {
     }
 
     pub fn flush(&mut self) {
-        if let Some(last) = self.last.as_mut().filter(|last| last.unrecorded > 0) {
-            let calls = std::mem::take(&mut last.unrecorded);
-            last.metrics.latencies.record_several(calls, last.took);
-            self.client.add(calls, last.took);
+        self.recent.iter_mut().for_each(|calls| calls.flush(&self.client));
+    }
+}
+
+impl EqualCalls {
+    fn add(&mut self, took: Duration, reply: &Reply, client: &Calls) {
+        if self.took != took {
+            self.flush(client);
+            self.took = took;
+        }
+        self.unrecorded += 1;
+        if is_error(reply) {
+            self.metrics.failed.inc();
+        }
+    }
+
+    fn flush(&mut self, client: &Calls) {
+        let calls = std::mem::take(&mut self.unrecorded);
+        if calls > 0 {
+            self.metrics.latencies.record_several(calls, self.took);
+            client.add(calls, self.took);
         }
     }
 }

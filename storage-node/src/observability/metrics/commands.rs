@@ -6,12 +6,16 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
+use tokio::time::Instant;
 
 use super::{Histogram, Registry};
+use crate::seams::clock;
 
 /// The number of scripts, and of clients, that have their own series. All later ones share one.
 const MAX_NAMES: usize = 200;
 const OTHER_NAMES: &str = "(other)";
+/// At that limit, a name without calls for this long loses its series. Each worker of RQ has a new name.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(3_600);
 
 /// The Redis commands on a table. A command has series from its first call on.
 #[derive(Debug)]
@@ -41,10 +45,17 @@ pub struct CallsByName {
     label: &'static str,
     /// The names and descriptions of the number of calls, and of their time.
     metrics: [(&'static str, &'static str); 2],
-    by_name: RwLock<BTreeMap<String, Calls>>,
+    names: RwLock<Names>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Default)]
+struct Names {
+    /// With the number of calls at the last eviction.
+    calls: BTreeMap<String, (Arc<Calls>, u64)>,
+    evicted_at: Option<Instant>,
+}
+
+#[derive(Debug)]
 pub struct Calls {
     count: Counter,
     nanos: Counter,
@@ -104,7 +115,7 @@ impl CallsByName {
             ("trilith_redis_script_calls_total", "Calls of scripts, by their SHA-1 digest."),
             ("trilith_redis_script_seconds_total", "Sum of the latencies of scripts."),
         ];
-        Self { registry: registry.clone(), label: "script", metrics, by_name: RwLock::default() }
+        Self { registry: registry.clone(), label: "script", metrics, names: RwLock::default() }
     }
 
     pub fn of_clients(registry: &Registry) -> Self {
@@ -115,19 +126,37 @@ impl CallsByName {
             ),
             ("trilith_redis_client_seconds_total", "Sum of the latencies of the commands of clients."),
         ];
-        Self { registry: registry.clone(), label: "client", metrics, by_name: RwLock::default() }
+        Self { registry: registry.clone(), label: "client", metrics, names: RwLock::default() }
     }
 
-    pub fn of(&self, name: &str) -> Calls {
-        if let Some(known) = self.by_name.read().get(name) {
-            return known.clone();
+    pub fn of(&self, name: &str) -> Arc<Calls> {
+        if let Some((known, _)) = self.names.read().calls.get(name) {
+            return Arc::clone(known);
         }
-        // Clients choose these names, and the encoder does not escape them.
-        let name = name.replace(['"', '\\'], "_");
-        let mut by_name = self.by_name.write();
-        let has_own = by_name.len() < MAX_NAMES || by_name.contains_key(&name);
-        let name = if has_own { name } else { OTHER_NAMES.to_owned() };
-        by_name.entry(name).or_insert_with_key(|name| self.register(name)).clone()
+        let mut names = self.names.write();
+        if names.calls.len() >= MAX_NAMES && names.evicted_at.is_none_or(|at| at.elapsed() >= MAX_IDLE_TIME) {
+            self.evict_idle(&mut names);
+        }
+        let has_own = names.calls.len() < MAX_NAMES || names.calls.contains_key(name);
+        let name = if has_own { name } else { OTHER_NAMES };
+        let (calls, _) =
+            names.calls.entry(name.to_owned()).or_insert_with(|| (Arc::new(self.register(name)), 0));
+        Arc::clone(calls)
+    }
+
+    /// Removes the names that have no connection, and no calls since the last eviction.
+    fn evict_idle(&self, names: &mut Names) {
+        names.evicted_at = Some(clock::now());
+        names.calls.retain(|name, (calls, earlier)| {
+            let count = calls.count.get();
+            let is_idle = std::mem::replace(earlier, count) == count && Arc::strong_count(calls) == 1;
+            if is_idle {
+                for (metric, _) in self.metrics {
+                    self.registry.remove(metric, &vec![(self.label, name.clone())]);
+                }
+            }
+            !is_idle
+        });
     }
 
     fn register(&self, name: &str) -> Calls {
@@ -153,6 +182,22 @@ impl Calls {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn idle_names_make_room_for_new_ones() {
+        let registry = Registry::default();
+        let clients = CallsByName::of_clients(&registry);
+        let call = |name: &str| clients.of(name).add(1, Duration::ZERO);
+        let _connection = clients.of("connected");
+        (0..MAX_NAMES).for_each(|number| call(&number.to_string()));
+        call("early");
+        call("1");
+        tokio::time::advance(MAX_IDLE_TIME).await;
+        call("late");
+        let has_series = |name| registry.text().contains(&format!("client=\"{name}\""));
+        assert_eq!(["connected", "1", "late"].map(has_series), [true; 3]);
+        assert_eq!(["0", "early"].map(has_series), [false; 2]);
+    }
+
     #[test]
     fn clients_cannot_add_any_number_of_series_or_break_their_format() {
         let registry = Registry::default();
@@ -161,7 +206,7 @@ mod tests {
             clients.of(&format!("\"{number}")).add(2, Duration::from_millis(250));
         }
         let text = registry.text();
-        assert!(text.contains("trilith_redis_client_commands_total{client=\"_0\"} 2\n"), "{text}");
+        assert!(text.contains("trilith_redis_client_commands_total{client=\"\\\"0\"} 2\n"), "{text}");
         assert!(text.contains("trilith_redis_client_seconds_total{client=\"(other)\"} 1.5\n"), "{text}");
     }
 }

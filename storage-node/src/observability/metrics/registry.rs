@@ -109,6 +109,13 @@ impl Registry {
         self.families.lock().insert(name, family);
     }
 
+    /// Removes one series.
+    pub fn remove(&self, name: &str, labels: &Labels) {
+        if let Some(family) = self.families.lock().get_mut(name) {
+            family.series.remove(labels);
+        }
+    }
+
     /// All metrics in the text format of Prometheus, sorted by name and labels.
     pub fn text(&self) -> String {
         let mut registry = prometheus_client::registry::Registry::default();
