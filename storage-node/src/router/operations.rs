@@ -247,27 +247,30 @@ impl Router {
             // The node receives the security mode together with the tables.
             Err(PrepareError::UnknownTable(kind))
         };
+        let finish = move |metrics: RequestMetrics, (outcome, attempts): RoutedResult| {
+            drop(in_flight);
+            let mut outcome = outcome.unwrap_or_else(ResultKind::Failure);
+            if let Some(redaction) = redaction {
+                redaction.apply(&mut outcome);
+            }
+            metrics.end(&outcome, attempts);
+            outcome.into()
+        };
         let outcome = match prepared {
-            Ok(prepared) => self.begin_with_touches(context, prepared, Some(&mut metrics)),
+            Ok(prepared) => self.begin_with_touches(context, prepared, &mut metrics),
             Err(PrepareError::Rejected(failure)) => {
                 std::future::ready((Err(failure), Attempts::default())).boxed()
             }
             Err(PrepareError::UnknownTable(kind) | PrepareError::CrossSlot(kind)) => {
-                let (router, context) = (Arc::clone(self), context.clone());
-                async move { router.run_after_refresh(&context, kind, after_refresh).await }.boxed()
+                let router = Arc::clone(self);
+                let context = context.clone();
+                return Box::pin(async move {
+                    let result = router.run_after_refresh(&context, kind, after_refresh, &mut metrics).await;
+                    finish(metrics, result)
+                });
             }
         };
-        outcome
-            .map(move |(outcome, attempts)| {
-                drop(in_flight);
-                let mut outcome = outcome.unwrap_or_else(ResultKind::Failure);
-                if let Some(redaction) = redaction {
-                    redaction.apply(&mut outcome);
-                }
-                metrics.end(&outcome, attempts);
-                outcome.into()
-            })
-            .boxed()
+        outcome.map(move |result| finish(metrics, result)).boxed()
     }
 
     pub async fn run<O: TypedOperation>(
@@ -283,7 +286,7 @@ impl Router {
         self: &Arc<Self>,
         context: &Context,
         mut prepared: Prepared,
-        metrics: Option<&mut RequestMetrics>,
+        metrics: &mut RequestMetrics,
     ) -> BoxFuture<'static, RoutedResult> {
         let number = self.number(context, &mut prepared);
         let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
@@ -294,8 +297,13 @@ impl Router {
                 .boxed(),
             prepared => {
                 let prepared = Arc::new(prepared);
-                metrics.into_iter().for_each(|metrics| metrics.keep_commands(&prepared, context));
-                self.begin_with_scripts(context, prepared)
+                let has_scripts = prepared.scripts().is_some();
+                metrics.keep_commands(&prepared, has_scripts, context);
+                if has_scripts {
+                    self.begin_with_scripts(context, prepared)
+                } else {
+                    self.begin_routed(context, prepared)
+                }
             }
         };
         if touches.is_none() && number.is_none() {
@@ -318,9 +326,6 @@ impl Router {
         context: &Context,
         prepared: Arc<Prepared>,
     ) -> BoxFuture<'static, RoutedResult> {
-        if prepared.scripts().is_none() {
-            return self.begin_routed(context, prepared);
-        }
         let router = Arc::clone(self);
         let context = context.clone();
         async move {
@@ -367,6 +372,7 @@ impl Router {
         context: &Context,
         kind: OperationKind,
         after_refresh: AfterRefresh,
+        metrics: &mut RequestMetrics,
     ) -> RoutedResult {
         let rejected = |failure| (Err(failure), Attempts::default());
         let access = &self.parts.access;
@@ -388,7 +394,7 @@ impl Router {
             AfterRefresh::Run => {}
         }
         match self.prepare(context, kind) {
-            Ok(prepared) => self.begin_with_touches(context, prepared, None).await,
+            Ok(prepared) => self.begin_with_touches(context, prepared, metrics).await,
             Err(PrepareError::Rejected(failure)) => rejected(failure),
             // The table was dropped in the meantime.
             Err(PrepareError::UnknownTable(kind)) => rejected(failure::unknown_table(kind.table())),

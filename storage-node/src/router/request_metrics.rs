@@ -37,7 +37,7 @@ pub(super) struct RequestMetrics {
     kind: OperationLabel,
     /// The operations of a non-atomic batch, which are counted one by one.
     parts: Vec<OperationLabel>,
-    /// The key (of several: the first) and the size. Only set if slow operations are logged.
+    /// The first key of a native operation, and the size. Only set if slow operations are logged.
     key: Bytes,
     bytes: usize,
     began: Instant,
@@ -51,6 +51,7 @@ pub(super) struct RequestMetrics {
 /// A request with Redis commands.
 struct RedisCommands {
     prepared: Arc<Prepared>,
+    has_scripts: bool,
     client: Option<ClientPresence>,
     /// The index of the command that the slow log names.
     slowest: usize,
@@ -81,7 +82,9 @@ impl RequestMetrics {
             _ => metrics.waits = awaited_key(kind).is_some(),
         }
         if router.parts.slow.is_on() {
-            metrics.key = kind.first_key().cloned().unwrap_or_default();
+            if !matches!(kind, OperationKind::Execute(_)) {
+                metrics.key = kind.first_key().cloned().unwrap_or_default();
+            }
             metrics.bytes = kind.encoded_len();
         }
         metrics
@@ -127,10 +130,11 @@ impl RequestMetrics {
     }
 
     /// Keeps a request until its end, if it has Redis commands.
-    pub fn keep_commands(&mut self, prepared: &Arc<Prepared>, context: &Context) {
+    pub fn keep_commands(&mut self, prepared: &Arc<Prepared>, has_scripts: bool, context: &Context) {
         if matches!(prepared.kind, OperationKind::Execute(_)) {
             let prepared = Arc::clone(prepared);
-            self.commands = Some(RedisCommands { prepared, client: context.client.clone(), slowest: 0 });
+            self.commands =
+                Some(RedisCommands { prepared, has_scripts, client: context.client.clone(), slowest: 0 });
         }
     }
 
@@ -174,7 +178,7 @@ impl RequestMetrics {
         self.table.commands.count_lookups(response.hits, response.misses);
         let Some(commands) = &mut self.commands else { return };
         commands.slowest = response.slowest_command as usize;
-        let Some(request) = commands.request().filter(|_| commands.prepared.kind.may_grow()) else { return };
+        let Some(request) = commands.request().filter(|_| commands.has_scripts) else { return };
         for (line, reply) in request.commands.iter().zip(&response.replies) {
             if let Some(digest) = script_digest(&line.words).filter(|_| !reply.starts_with(b"-NOSCRIPT")) {
                 self.router.parts.metrics.operations.scripts.of(&digest).add(1, self.began.elapsed());
