@@ -72,7 +72,9 @@ async fn reads_are_invalidated(cluster: &Cluster) -> anyhow::Result<()> {
         expect_message(listener, &format!("{INVALIDATE} {invalidated}")).await?;
     }
     let pushed = &mut open(cluster, 2).await?;
-    pushed.send(b"HELLO 3\r\nCLIENT TRACKING ON\r\nGET k\r\nBLPOP none 0\r\n").await?;
+    pushed.send(b"HELLO 3\r\nCLIENT TRACKING ON OPTIN\r\nCLIENT CACHING YES\r\n").await?;
+    // The last mode applies.
+    pushed.send(b"CLIENT TRACKING ON\r\nGET k\r\nBLPOP none 0\r\n").await?;
     read_until(pushed, "+OK\r\n_\r\n").await?;
     run(writer, "SET k v").await?;
     read_until(pushed, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n").await

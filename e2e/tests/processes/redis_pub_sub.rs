@@ -1,7 +1,9 @@
 //! Publish and subscribe across nodes, and the list of their clients.
 
 use anyhow::{Context as _, ensure};
+use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
+use futures::FutureExt as _;
 use futures::future::try_join_all;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
@@ -80,6 +82,41 @@ async fn the_messages_of_commits_arrive_in_the_order_of_the_log() -> anyhow::Res
     load.await?;
     expect_numbers(101..=run(&mut open(&cluster, other).await?, "GET number").await?.parse()?).await?;
     scenario.log("no message was lost or repeated with the leader");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_message_of_a_commit_is_lost_in_a_split() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("messages in a split")?;
+    let cluster =
+        Cluster::form(ClusterOptions { nodes: 4, partitions: 1, ..ClusterOptions::default() }).await?;
+    let mut subscribers = try_join_all((0..4).map(|node| open(&cluster, node))).await?;
+    for subscriber in &mut subscribers {
+        expect(subscriber, "SUBSCRIBE order", "subscribe order 1").await?;
+    }
+    let mut publisher = open(&cluster, 0).await?;
+    let split = async {
+        set_partition_count(&cluster.client()?.admin(), "default", 4).await?;
+        await_partition_count(&cluster, "default", 4).await
+    };
+    let mut split = Box::pin(split);
+    let mut round = 0;
+    let mut publish = async || {
+        round += 1;
+        // Each new partition gets one of these keys.
+        for key in ["a", "b", "c", "d"] {
+            run(&mut publisher, &PUBLISH_NEXT.replace("number", key)).await?;
+            for subscriber in &mut subscribers {
+                expect_message(subscriber, &format!("message order {round}")).await?;
+            }
+        }
+        anyhow::Ok(())
+    };
+    while split.as_mut().now_or_never().transpose()?.is_none() {
+        publish().await?;
+    }
+    drop(split);
+    publish().await?;
     cluster.finish()
 }
 

@@ -810,6 +810,9 @@ pub struct KeyAccess {
     pub revision: u64,
     #[prost(bool, tag = "3")]
     pub is_write: bool,
+    /// The version of the item that was read or replaced; 0: the key was absent.
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
 }
 /// An operation of a batch, a transaction or a stream. Inside a batch or transaction, the table of
 /// the outer request applies, and only operations on single keys and copies are allowed. A

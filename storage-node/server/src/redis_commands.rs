@@ -48,18 +48,13 @@ pub async fn run(
     }
     let writes = spec.access != Access::Read;
     let request = ExecuteRequest {
-        table: table.to_owned(),
         commands: vec![CommandLine { words }],
         resp3: true,
         must_advance: true,
         retry: retry.filter(|_| writes),
         ..ExecuteRequest::default()
     };
-    let member = operations.member()?;
-    let mut response = member.router.execute(context, request).await?;
-    if let Some(position) = response.last_message {
-        member.await_message(table, position).await;
-    }
+    let mut response = operations.member()?.execute(context, table, request).await?;
     let reply = response.replies.pop().unwrap_or_default();
     let metrics = operations.node().metrics.operations.table(table, || true).commands.of(spec.name);
     metrics.latencies.record(context.received_at.elapsed());

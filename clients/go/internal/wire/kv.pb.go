@@ -3943,6 +3943,7 @@ type KeyAccess struct {
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	IsWrite       bool                   `protobuf:"varint,3,opt,name=is_write,json=isWrite,proto3" json:"is_write,omitempty"`
+	Version       uint64                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3996,6 +3997,13 @@ func (x *KeyAccess) GetIsWrite() bool {
 		return x.IsWrite
 	}
 	return false
+}
+
+func (x *KeyAccess) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
 }
 
 type Operation struct {
@@ -7630,11 +7638,12 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x0eChannelMessage\x12\x18\n" +
 	"\achannel\x18\x01 \x01(\fR\achannel\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12\x19\n" +
-	"\bis_shard\x18\x03 \x01(\bR\aisShard\"T\n" +
+	"\bis_shard\x18\x03 \x01(\bR\aisShard\"n\n" +
 	"\tKeyAccess\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x19\n" +
-	"\bis_write\x18\x03 \x01(\bR\aisWrite\"\x86\x04\n" +
+	"\bis_write\x18\x03 \x01(\bR\aisWrite\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\"\x86\x04\n" +
 	"\tOperation\x12*\n" +
 	"\x03get\x18\x01 \x01(\v2\x16.trilith.v1.GetRequestH\x00R\x03get\x12*\n" +
 	"\x03put\x18\x02 \x01(\v2\x16.trilith.v1.PutRequestH\x00R\x03put\x123\n" +

@@ -62,8 +62,8 @@ pub struct ClientState {
     pub library_version: String,
     /// The selected table.
     pub table: String,
-    /// The last command.
-    pub command: &'static str,
+    /// The last command, unless it was unknown.
+    pub command: Option<&'static str>,
     /// When the last command arrived.
     pub last_command_at: Instant,
     /// The number of queued commands; `None` outside of MULTI.
@@ -120,7 +120,7 @@ impl Clients {
             library: String::new(),
             library_version: String::new(),
             table: table.to_owned(),
-            command: "NULL",
+            command: None,
             last_command_at: clock::now(),
             queued: None,
             is_blocked: false,
@@ -207,7 +207,7 @@ impl Client {
             seconds(state.last_command_at.elapsed()),
             super::databases::name_of(&state.table),
             state.watched,
-            state.command,
+            state.command.unwrap_or("NULL"),
             if state.user.is_empty() { super::DEFAULT_USER } else { state.user.as_str() },
             state.version,
             state.library,

@@ -104,28 +104,20 @@ impl Target<'_> {
         resent_commands: usize,
         request: impl Fn() -> ExecuteRequest,
     ) -> Result<ExecuteResponse, CommandError> {
-        let reports_accesses = match self.tracking {
-            Some(tracking) => {
-                Box::pin(retry(self.operations, timeout, |_| tracking.prepare(self.table))).await?
-            }
-            None => false,
-        };
+        if let Some(tracking) = self.tracking.filter(|tracking| tracking.must_join(self.table)) {
+            Box::pin(retry(self.operations, timeout, |_| tracking.join(self.table))).await?;
+        }
+        let reports_accesses = self.tracking.is_some_and(|tracking| tracking.needs_accesses(self.table));
         let attempt = |deadline| {
             let resp3 = self.version == Version::Resp3;
-            let request =
-                ExecuteRequest { table: self.table.to_owned(), resp3, reports_accesses, ..request() };
+            let request = ExecuteRequest { resp3, reports_accesses, ..request() };
             let context =
                 Context { deadline, counted_operations: resent_commands, ..self.operations.context(timeout) };
-            async move { self.operations.member()?.router.execute(&context, request).await }
+            async move { self.operations.member()?.execute(&context, self.table, request).await }
         };
         let response = retry(self.operations, timeout, attempt).await?;
         if let Some(tracking) = self.tracking {
             tracking.record(self.table, &response.accesses);
-        }
-        if let Some(position) = response.last_message
-            && let Ok(member) = self.operations.member()
-        {
-            member.await_message(self.table, position).await;
         }
         Ok(response)
     }

@@ -124,7 +124,7 @@ async fn execute_requests(
     session.write_invalidations(out.bytes);
     for request in requests {
         session.handle(request, out).await?;
-        if session.is_tracking() {
+        if session.must_end_caching() {
             Box::pin(session.end_caching(out)).await?;
         }
         if session.is_closing() {

@@ -73,8 +73,6 @@ pub struct Session {
     subscriptions: Subscriptions,
     tracking: Option<Box<Tracking>>,
     recorder: CommandRecorder,
-    /// The name of the current command. None: it is unknown.
-    command: Option<&'static str>,
     closing: bool,
     /// Cancelled when the node shuts down.
     stop: CancellationToken,
@@ -105,7 +103,6 @@ impl Session {
             batch: CommandBatch::default(),
             subscriptions: Subscriptions::default(),
             tracking: None,
-            command: None,
             closing: false,
             stop,
         }
@@ -235,7 +232,7 @@ impl Session {
 
     /// Returns an error reply. Inside MULTI, the transaction fails.
     fn reject(&mut self, reply: Reply) -> Reply {
-        if let Some(command) = self.command {
+        if let Some(command) = self.current_command() {
             self.recorder.record_rejected(command);
         }
         if let Some(queue) = &mut self.queue {

@@ -75,7 +75,10 @@ impl Tracking {
     /// Prepares for a table that is selected, so that the first read need not wait: locks of rueidis allow it 20 ms.
     /// Only a broadcast depends on this. Libraries enable it before their SELECT, so `default` need not exist.
     pub async fn select(&self, table: &str) -> Result<(), Failure> {
-        match self.prepare(table).await {
+        if !self.must_join(table) {
+            return Ok(());
+        }
+        match self.join(table).await {
             Err(failure)
                 if self.options.mode == Mode::Broadcast && failure.reason() != Reason::UnknownTable =>
             {
@@ -85,12 +88,18 @@ impl Tracking {
         }
     }
 
-    /// Prepares for commands on a table. Returns whether their response must have the accesses.
-    pub async fn prepare(&self, table: &str) -> Result<bool, Failure> {
-        let is_joined = self.watches.lock().contains_key(table);
-        if is_joined || !self.tracks_reads() || !self.server.permits(Action::ReadTable(table)) {
-            return Ok(is_joined && self.options.mode != Mode::Broadcast);
-        }
+    /// Whether the next commands on a table must wait for [`Self::join`].
+    pub fn must_join(&self, table: &str) -> bool {
+        self.tracks_reads() && !self.has_joined(table) && self.server.permits(Action::ReadTable(table))
+    }
+
+    /// Whether responses for a table must have the keys that their commands have used.
+    pub fn needs_accesses(&self, table: &str) -> bool {
+        self.options.mode != Mode::Broadcast && self.has_joined(table)
+    }
+
+    /// Joins the watch of a table.
+    pub async fn join(&self, table: &str) -> Result<(), Failure> {
         for prefix in &self.options.prefixes {
             self.server.require(Action::Keys { table, prefix, right: Right::Read })?;
         }
@@ -103,18 +112,19 @@ impl Tracking {
             .join(&member.router, &context, &found, &stop, || TrackedTable::new(found.buckets))
             .await?;
         self.register(&watch.consumer);
-        // The parts of a pipeline prepare at the same time. The first watch stays, even if it has ended.
+        // The parts of a pipeline join at the same time. The first watch stays, even if it has ended.
         let earlier =
             Arc::clone(self.watches.lock().entry(table.to_owned()).or_insert_with(|| Arc::clone(&watch)));
         if !Arc::ptr_eq(&earlier, &watch) {
             watch.consumer.remove(self.id);
         }
-        Ok(self.options.mode != Mode::Broadcast)
+        Ok(())
     }
 
     /// Adds the options of a further CLIENT TRACKING ON.
     pub fn extend(&mut self, options: Options) -> commands::Result<()> {
         self.options.extend(options)?;
+        self.is_caching_given = false;
         self.watches.lock().values().for_each(|watch| self.register(&watch.consumer));
         Ok(())
     }
@@ -122,14 +132,14 @@ impl Tracking {
     /// Tracks the keys that commands have read. Their own writes invalidate at once.
     pub fn record(&self, table: &str, accesses: &[KeyAccess]) {
         let Some(watch) = self.watches.lock().get(table).cloned() else { return };
-        for KeyAccess { key, revision, is_write } in accesses {
-            if *is_write {
-                watch.consumer.record_write(self.id, key, *revision);
+        for access in accesses {
+            if access.is_write {
+                watch.consumer.record_write(self.id, access);
                 if self.options.skips_own_writes {
-                    self.invalidations.discard(key, *revision);
+                    self.invalidations.discard(access);
                 }
             } else if self.tracks_reads() {
-                watch.consumer.record_read(self.id, key, *revision);
+                watch.consumer.record_read(self.id, access);
             }
         }
     }
@@ -176,6 +186,10 @@ impl Tracking {
 
     fn register(&self, table: &TrackedTable) {
         table.add(self.id, &self.invalidations, self.memory.empty_reservation(), &self.options.prefixes);
+    }
+
+    fn has_joined(&self, table: &str) -> bool {
+        self.watches.lock().contains_key(table)
     }
 
     fn tracks_reads(&self) -> bool {

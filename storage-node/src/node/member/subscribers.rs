@@ -5,16 +5,27 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use placement::NodeId;
 use proto::convert::node_bytes;
-use proto::v1::{AwaitMessageRequest, MessagePosition, ReportSubscribersRequest};
+use proto::v1::{AwaitMessageRequest, ExecuteRequest, ExecuteResponse, Failure, ReportSubscribersRequest};
 
 use super::Member;
 use crate::pub_sub::Channels;
+use crate::router::Context;
 
 impl Member {
-    /// Waits until the nodes that respond have delivered a committed message.
-    pub async fn await_message(&self, table: &str, position: MessagePosition) {
-        let request = AwaitMessageRequest { table: table.to_owned(), position: Some(position) };
-        self.ask_nodes(self.node_ids(), request).boxed().count().await;
+    /// Runs Redis commands on a table, and waits until the nodes that respond have delivered their messages.
+    pub async fn execute(
+        &self,
+        context: &Context,
+        table: &str,
+        mut request: ExecuteRequest,
+    ) -> Result<ExecuteResponse, Failure> {
+        table.clone_into(&mut request.table);
+        let response = self.router.execute(context, request).await?;
+        if response.last_message.is_some() {
+            let request = AwaitMessageRequest { table: table.to_owned(), position: response.last_message };
+            self.ask_nodes(self.node_ids(), request).boxed().count().await;
+        }
+        Ok(response)
     }
 
     pub(super) async fn report_subscribers(self: Arc<Self>, channels: Arc<Channels>) {

@@ -15,11 +15,15 @@ use crate::resp::command_table::{ConnectionCommand, Found};
 
 impl Session {
     /// Records the arrival of a command.
-    pub(super) fn record_command(&mut self, found: Option<Found>) {
-        self.command = found.map(Found::name);
+    pub(super) fn record_command(&self, found: Option<Found>) {
         let mut state = self.registration.client.state.lock();
         state.last_command_at = clock::now();
-        state.command = self.command.unwrap_or("unknown");
+        state.command = found.map(Found::name);
+    }
+
+    /// The name of the command that has arrived last, if it exists.
+    pub(super) fn current_command(&self) -> Option<&'static str> {
+        self.registration.client.state.lock().command
     }
 
     /// Records the end of a command that the connection has executed.

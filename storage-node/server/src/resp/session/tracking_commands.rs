@@ -87,12 +87,18 @@ impl Session {
         ])
     }
 
-    /// Ends the effect of CLIENT CACHING after its command or transaction.
+    /// Whether the command or transaction after a CLIENT CACHING has arrived.
+    pub fn must_end_caching(&self) -> bool {
+        self.tracking.as_ref().is_some_and(|tracking| tracking.is_caching_given)
+            && self.queue.is_none()
+            && self.current_command() != Some("client")
+    }
+
+    /// Executes that command, and ends the effect of CLIENT CACHING.
     pub async fn end_caching(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
-        let is_given = self.tracking.as_ref().is_some_and(|tracking| tracking.is_caching_given);
-        if is_given && self.queue.is_none() && self.command != Some("client") {
-            self.execute_batch(out).await?;
-            self.tracking.iter_mut().for_each(|tracking| tracking.is_caching_given = false);
+        self.execute_batch(out).await?;
+        if let Some(tracking) = &mut self.tracking {
+            tracking.is_caching_given = false;
         }
         Ok(())
     }

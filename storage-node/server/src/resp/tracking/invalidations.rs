@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use commands::reply::{Reply, Version};
 use parking_lot::Mutex;
+use proto::v1::KeyAccess;
 use tokio::sync::Notify;
 
 use super::CHANNEL;
 use crate::connection_memory::MemoryReservation;
 
 const MAX_PENDING_BYTES: usize = 4 << 20;
-const PENDING_KEY_BYTES: usize = 96;
+const PENDING_KEY_BYTES: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Invalidation {
@@ -25,10 +26,16 @@ pub struct Invalidations {
 }
 
 struct Pending {
-    /// With the revision of the last change.
-    keys: BTreeMap<Bytes, u64>,
+    keys: BTreeMap<Bytes, PendingKey>,
     has_all: bool,
     memory: MemoryReservation,
+}
+
+struct PendingKey {
+    /// Of the last change.
+    revision: u64,
+    /// The version in the cache of the client, if it is known.
+    cached_version: Option<u64>,
 }
 
 impl Invalidation {
@@ -50,14 +57,15 @@ impl Invalidations {
         Self { pending: Mutex::new(pending), has_pending: Notify::new() }
     }
 
-    pub fn add(&self, key: &[u8], revision: u64) {
+    pub fn add(&self, key: &[u8], revision: u64, cached_version: Option<u64>) {
         let mut pending = self.pending.lock();
         if let Some(last) = pending.keys.get_mut(key) {
-            *last = revision.max(*last);
+            last.revision = revision.max(last.revision);
+            last.cached_version = None;
         } else if pending.memory.bytes() < MAX_PENDING_BYTES
             && pending.memory.grow(PENDING_KEY_BYTES + key.len()).is_ok()
         {
-            pending.keys.insert(Bytes::copy_from_slice(key), revision);
+            pending.keys.insert(Bytes::copy_from_slice(key), PendingKey { revision, cached_version });
         } else {
             pending.has_all = true;
         }
@@ -69,11 +77,14 @@ impl Invalidations {
         self.has_pending.notify_one();
     }
 
-    /// Removes a key, unless it has changed after this revision.
-    pub fn discard(&self, key: &[u8], revision: u64) {
+    /// Removes a key, if this write is its only change since the client has read it.
+    pub fn discard(&self, write: &KeyAccess) {
         let mut pending = self.pending.lock();
-        if pending.keys.get(key).is_some_and(|last| *last <= revision) {
-            pending.keys.remove(key);
+        if let Some(key) = pending.keys.get(&write.key)
+            && key.cached_version == Some(write.version)
+            && key.revision <= write.revision
+        {
+            pending.keys.remove(&write.key);
         }
     }
 

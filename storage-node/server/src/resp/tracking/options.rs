@@ -63,7 +63,9 @@ impl Options {
 
     /// Takes later options, and keeps the earlier prefixes.
     pub(super) fn extend(&mut self, mut later: Self) -> Result<()> {
-        if later.mode != self.mode {
+        let modes = [self.mode, later.mode];
+        let may_switch = modes.contains(&Mode::AllReads) && !modes.contains(&Mode::Broadcast);
+        if later.mode != self.mode && !may_switch {
             return Err(Error::new("You can't switch the mode before disabling tracking for this client"));
         }
         self.prefixes.iter().try_for_each(|prefix| add_prefix(&mut later.prefixes, prefix))?;

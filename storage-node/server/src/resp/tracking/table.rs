@@ -10,8 +10,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::empty_key::redis_key;
 use placement::{BucketCount, Slot};
-use proto::v1::Event;
 use proto::v1::event::Kind;
+use proto::v1::{Event, KeyAccess};
 use storage_node::watch::Subject;
 use storage_node::watch::shared::Consumer;
 use tokio::task::coop::consume_budget;
@@ -42,9 +42,13 @@ struct State {
 
 struct Reader {
     invalidations: Arc<Invalidations>,
-    /// With the revision of the first read.
-    keys: BTreeMap<Bytes, u64>,
+    keys: BTreeMap<Bytes, FirstRead>,
     memory: MemoryReservation,
+}
+
+struct FirstRead {
+    revision: u64,
+    version: u64,
 }
 
 impl TrackedTable {
@@ -76,19 +80,20 @@ impl TrackedTable {
         state.prefixes.remove(&id);
     }
 
-    /// Tracks a key that a connection has read at this revision.
-    pub(super) fn record_read(&self, id: u64, key: &[u8], revision: u64) {
+    /// Tracks a key that a connection has read.
+    pub(super) fn record_read(&self, id: u64, read: &KeyAccess) {
+        let KeyAccess { ref key, revision, version, .. } = *read;
         let state = &mut *self.state.lock();
         let Some(reader) = state.readers.get_mut(&id).filter(|reader| !reader.keys.contains_key(key)) else {
             return;
         };
         if let Some(changed) = state.changed.get(self.cell_of(key)).filter(|changed| **changed > revision) {
-            reader.invalidations.add(key, *changed);
+            reader.invalidations.add(key, *changed, Some(version));
         } else if reader.memory.bytes() < MAX_TRACKED_BYTES
             && reader.memory.grow(TRACKED_KEY_BYTES + key.len()).is_ok()
         {
             let key = Bytes::copy_from_slice(key);
-            reader.keys.insert(key.clone(), revision);
+            reader.keys.insert(key.clone(), FirstRead { revision, version });
             state.keys.insert((key, id));
         } else {
             state.invalidate_all(id);
@@ -96,8 +101,8 @@ impl TrackedTable {
     }
 
     /// Invalidates a key for the connection that has written it.
-    pub(super) fn record_write(&self, id: u64, key: &[u8], revision: u64) {
-        self.state.lock().invalidate(id, key, revision);
+    pub(super) fn record_write(&self, id: u64, write: &KeyAccess) {
+        self.state.lock().invalidate(id, &write.key, write.revision);
     }
 
     fn apply(&self, event: &Event) {
@@ -121,7 +126,7 @@ impl TrackedTable {
             if closest.is_some_and(|prefix| key.starts_with(prefix))
                 && let Some(reader) = state.readers.get(id)
             {
-                reader.invalidations.add(&key, event.revision);
+                reader.invalidations.add(&key, event.revision, None);
             }
         }
     }
@@ -166,12 +171,12 @@ impl State {
     /// Invalidates a key for a connection, if it has read it before this revision.
     fn invalidate(&mut self, id: u64, key: &[u8], revision: u64) {
         if let Some(reader) = self.readers.get_mut(&id)
-            && reader.keys.get(key).is_some_and(|read| *read < revision)
-            && let Some((key, _)) = reader.keys.remove_entry(key)
+            && reader.keys.get(key).is_some_and(|read| read.revision < revision)
+            && let Some((key, read)) = reader.keys.remove_entry(key)
         {
             // Releasing memory never fails.
             let _ = reader.memory.resize(reader.memory.bytes().saturating_sub(TRACKED_KEY_BYTES + key.len()));
-            reader.invalidations.add(&key, revision);
+            reader.invalidations.add(&key, revision, Some(read.version));
             self.keys.remove(&(key, id));
         }
     }
@@ -205,6 +210,28 @@ mod tests {
         (table, invalidations)
     }
 
+    fn access(key: &[u8], revision: u64, version: u64) -> KeyAccess {
+        KeyAccess { key: Bytes::copy_from_slice(key), revision, version, ..KeyAccess::default() }
+    }
+
+    #[test]
+    fn noloop_keeps_the_invalidation_for_the_write_of_another_client() {
+        // The key has version 5. At revision 6, another client leaves it, changes it or deletes it.
+        for (replaced_version, next_change, expected) in [(5, 7, 0), (6, 6, 1), (0, 6, 1)] {
+            for is_change_first in [false, true] {
+                let (table, invalidations) = table(1 << 20);
+                table.record_read(1, &access(b"k", 5, 5));
+                if is_change_first {
+                    table.apply(&Event { key: "k".into(), revision: next_change, ..Event::default() });
+                }
+                let own_write = access(b"k", 7, replaced_version);
+                table.record_write(1, &own_write);
+                invalidations.discard(&own_write);
+                assert_eq!(invalidations.take().len(), expected);
+            }
+        }
+    }
+
     #[test]
     fn only_a_later_change_invalidates_a_read_whichever_arrives_first() {
         for (revision, expected) in [(5, vec![]), (6, vec![Invalidation::Key("k".into())])] {
@@ -214,7 +241,7 @@ mod tests {
                 if is_change_first {
                     table.apply(&change);
                 }
-                table.record_read(1, b"k", 5);
+                table.record_read(1, &access(b"k", 5, 0));
                 if !is_change_first {
                     table.apply(&change);
                 }
@@ -228,7 +255,7 @@ mod tests {
     #[test]
     fn a_connection_without_memory_must_drop_its_cache() {
         let (table, invalidations) = table(1 << 20);
-        (0..20_000_u32).for_each(|number| table.record_read(1, &number.to_be_bytes(), 1));
+        (0..20_000_u32).for_each(|number| table.record_read(1, &access(&number.to_be_bytes(), 1, 0)));
         assert_eq!(invalidations.take(), [Invalidation::All]);
         assert!(table.state.lock().keys.len() < 10_000);
     }

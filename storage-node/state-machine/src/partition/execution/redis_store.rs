@@ -89,7 +89,7 @@ impl<'a> RedisStore<'a> {
     /// The present state of a key, for WATCH.
     pub fn watch(&mut self, key: &Bytes) -> Result<WatchedKey> {
         self.check_key(key)?;
-        let version = self.with(|store| store.item(stored(key)))?.map_or(0, |item| item.version);
+        let version = self.version_of(key)?;
         Ok(WatchedKey { key: key.clone(), version, revision: self.partition.view.revision })
     }
 
@@ -143,12 +143,22 @@ impl<'a> RedisStore<'a> {
         if has_prefix(key, self.readable()) { Ok(()) } else { self.check_writable(key) }
     }
 
-    fn record_access(&mut self, key: &Bytes, is_write: bool) -> Result<()> {
+    /// 0: the key is absent.
+    fn version_of(&mut self, key: &Bytes) -> Result<u64> {
+        Ok(self.with(|store| store.item(stored(key)))?.map_or(0, |item| item.version))
+    }
+
+    fn record_access(&mut self, key: &Bytes, is_write: bool, version: u64) -> Result<()> {
         if !self.unit.request.reports_accesses {
             return Ok(());
         }
         self.add_output(size_of::<KeyAccess>() + key.len())?;
-        self.accesses.push(KeyAccess { key: key.clone(), revision: self.partition.revision(), is_write });
+        self.accesses.push(KeyAccess {
+            key: key.clone(),
+            revision: self.partition.revision(),
+            is_write,
+            version,
+        });
         Ok(())
     }
 
@@ -172,7 +182,7 @@ impl Store for RedisStore<'_> {
         if self.is_reading {
             self.hits += u32::from(item.is_some());
             self.misses += u32::from(item.is_none());
-            self.record_access(key, false)?;
+            self.record_access(key, false, item.as_ref().map_or(0, |item| item.version))?;
         }
         Ok(item.map(item_of))
     }
@@ -180,11 +190,12 @@ impl Store for RedisStore<'_> {
     fn set(&mut self, key: &Bytes, item: Option<Item>) -> Result<()> {
         self.check_key(key)?;
         self.check_writable(key)?;
+        let replaced = if self.unit.request.reports_accesses { self.version_of(key)? } else { 0 };
         self.with(|store| match item {
             Some(item) => store.put(stored(key), stored_item_of(item)).map(drop),
             None => store.delete(stored(key)),
         })?;
-        self.record_access(key, true)
+        self.record_access(key, true, replaced)
     }
 
     fn notify(&mut self, key: &Bytes, events: &str) {
