@@ -33,7 +33,8 @@ async function runOrder({ data: { order } }) {
 }
 
 async function main() {
-  const worker = new Worker("orders", runOrder, options);
+  // The interval is the TTL of a key, which must not expire while two servers are compared.
+  const worker = new Worker("orders", runOrder, { ...options, stalledInterval: SESSION_TTL });
   process.stdin.resume();
   if (role === "drain") {
     await until("waiting jobs", () => queue.count(), 0);

@@ -22,6 +22,8 @@ use crate::redis_transcript::{expect, run};
 /// Each period of the application runs at least this many jobs.
 const MIN_JOBS: usize = 30;
 const COPY_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// The application runs until the replication lag is below this.
+const MAX_LAG: Duration = Duration::from_secs(1);
 const REDIS_OPTIONS: [&str; 4] = ["--enable-debug-command", "local", "--repl-diskless-sync-delay", "0"];
 
 /// `bullmq_migration.js`, with its journal of added and finished jobs.
@@ -49,7 +51,7 @@ async fn an_application_moves_to_trilith_and_back() -> anyhow::Result<()> {
 
     let application = Application::start(redis.address(), folder, "serve").await?;
     let shake = match std::env::var("TRILITH_REDIS_SHAKE") {
-        Ok(program) => Some(start_shake(&program, servers, folder).await?),
+        Ok(program) => Some(start_shake(&scenario, &program, servers, folder).await?),
         Err(_) => None,
     };
     application.await_jobs(MIN_JOBS).await?;
@@ -67,6 +69,7 @@ async fn an_application_moves_to_trilith_and_back() -> anyhow::Result<()> {
         ensure_same_sessions(servers).await?;
     }
     let mut pause = stopped_at.elapsed();
+    scenario.log("Trilith has all writes");
     let copy = export(&cluster, folder).await?;
     let digest = run(sessions, "DEBUG DIGEST").await?;
     expect(&mut Connection::open(copy.address()).await?, "DEBUG DIGEST", &digest).await?;
@@ -98,8 +101,9 @@ async fn an_application_moves_to_trilith_and_back() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// Returns when the existing keys are copied.
+/// Returns when the existing keys are copied, and also the writes that have queued up meanwhile.
 async fn start_shake(
+    scenario: &Scenario,
     program: &str,
     servers @ [source, target]: [SocketAddr; 2],
     folder: &Path,
@@ -108,9 +112,18 @@ async fn start_shake(
     fs::write(folder.join("shake.toml"), settings)?;
     let shake = Command::new(program).arg("shake.toml").current_dir(folder).kill_on_drop(true).spawn()?;
     // The first marker may be part of the snapshot.
-    for marker in ["begun", "copied", "following"] {
-        await_marker(servers, marker).await?;
-    }
+    await_marker(servers, "begun").await?;
+    let mut markers = 0;
+    until::poll("RedisShake has caught up", COPY_TIMEOUT, Duration::from_millis(50), async || {
+        markers += 1;
+        let sent_at = Instant::now();
+        await_marker(servers, &markers.to_string()).await?;
+        let lag = sent_at.elapsed();
+        scenario.log(format!("the replication lag is {lag:.1?}"));
+        ensure!(lag < MAX_LAG);
+        Ok(())
+    })
+    .await?;
     Ok(shake)
 }
 
