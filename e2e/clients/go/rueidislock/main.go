@@ -28,6 +28,11 @@ func main() {
 
 func newLocker(url string, noLoop bool) rueidislock.Locker {
 	options := rueidislock.LockerOption{ClientOption: rueidis.MustParseURL(url), NoLoopTracking: noLoop}
+	// The default of 20 ms is a limit on real time. After a slower reply, a lock can wait forever, also with Redis.
+	// With NOLOOP, the pause of a failover is enough for that.
+	if noLoop || os.Getenv("E2E_LIMITS") != "yes" {
+		options.TryNextAfter = Timeout
+	}
 	return Must(rueidislock.NewLocker(options))
 }
 
