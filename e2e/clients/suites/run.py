@@ -9,6 +9,7 @@ A test that fails or is skipped must be listed in exceptions/SUITE.txt. Otherwis
 Valkey, and must not pass there. In that file, a comment is the reason for the lines below it. Each
 line is the name of a test, in which `*` stands for any text. It must match a test, and none that passes.
 `?` before a name marks a test with a tight limit on real time. It must pass only with E2E_LIMITS=yes.
+`RESP3` before a name marks a test that must still pass with RESP2.
 """
 
 import contextlib
@@ -39,9 +40,11 @@ def main(suite, port, *selected):
     results = run(port, selected)
     passed = {test for test, has_passed in results.items() if has_passed}
     errors, listed = [], set()
+    uses_resp2 = "--protocol=2" in os.environ.get("PYTEST_ADDOPTS", "")
     for line in (HERE / "exceptions" / f"{suite}.txt").read_text().splitlines():
-        if not line or line.startswith("#"):
+        if not line or line.startswith("#") or uses_resp2 and line.startswith("RESP3 "):
             continue
+        line = line.removeprefix("RESP3 ")
         pattern = re.compile(".*".join(map(re.escape, line.removeprefix("?").split("*"))))
         matches = set(filter(pattern.fullmatch, results))
         if not matches and not selected:
