@@ -200,8 +200,8 @@ pub struct KVClusterSpec {
     #[serde(default)]
     pub spread: Spread,
 
-    /// Encryption and authentication. Default: Required for new clusters; a cluster that is older than
-    /// this field stays Open.
+    /// Encryption and authentication. Default: Required for new clusters; a cluster that was always open
+    /// stays Open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
     /// Backups of the cluster. A cluster without tables first restores the newest data of its namespace and

@@ -2335,7 +2335,7 @@ spec:
           labels: {severity: critical}
           annotations:
             summary: "Some partitions of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} are unavailable"
-            description: "`kubectl describe kvcluster` shows the reason. docs/operating/operator.md explains what to do for each reason."
+            description: "`kubectl describe kvcluster` shows the reason. docs/operating/runbook.md explains what to do for each reason."
         - alert: TrilithDegraded
           expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Degraded"}) == 1
           for: 15m

@@ -3926,7 +3926,7 @@ spec:
                 minLength: 1
                 type: string
               security:
-                description: 'Encryption and authentication. Default: Required for new clusters; a cluster that is older than this field stays Open.'
+                description: 'Encryption and authentication. Default: Required for new clusters; a cluster that was always open stays Open.'
                 properties:
                   certificates:
                     description: Certificates from elsewhere, such as from cert-manager. By default the operator creates and renews them.
