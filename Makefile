@@ -135,7 +135,7 @@ soak: prerequisites ## Simulate ten thousand seeds at low priority; continues af
 	@nice '$(OPTIMISED)/trilith-simulation' --runs 10000 --progress '$(SOAKED)' $(ARGS)
 
 .PHONY: verify
-verify: checks lints ## Check format, lints, dependencies, generated files, links, the chart and the workflow
+verify: checks lints ## Check format, lints, dependencies, generated files, links, the chart, scripts and workflows
 
 # The part of `make verify` that compiles nothing.
 .PHONY: checks
@@ -150,7 +150,7 @@ checks: prerequisites
 	@scripts/chart.sh
 	@scripts/version.sh >/dev/null
 	@scripts/breaking.sh
-	@actionlint=$$(e2e/cluster/cluster tool actionlint) && "$$actionlint" -shellcheck= -pyflakes=
+	@scripts/shell-lints.sh
 
 # Clones share the results of clippy. This argument makes it check again after another clone has run it.
 CLONE := --cfg 'clone="$(CURDIR)"'

@@ -9,10 +9,11 @@ set -euo pipefail
 
 case $1 in
     cargo-deny | helm) packages=(cargo-deny=0.19.0 kubernetes-helm=3.19.0) ;;
-    kube* | etcd | coredns) packages=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4) ;;
+    kube* | etcd | coredns) packages=(kubernetes-{server,node,client}"=1.34.3" etcd=3.4.16 coredns=1.8.4) ;;
     grpcurl) packages=(grpcurl=1.9.3) ;;
     buf) packages=(buf=1.66.0) ;;
     actionlint) packages=(actionlint=1.7.12) ;;
+    shellcheck) packages=(shellcheck=0.11.0) ;;
     mdbook) packages=(mdbook=0.5.2) ;;
     python3.13) packages=(python=3.13 pip) ;;
     valkey-server) packages=(valkey-server=9.1.0) ;;

@@ -49,7 +49,9 @@ list() {
             '## '*) is_skipped= && printf '\n# %s\n\n' "${line#'## '}" ;;
             *']('*)
                 [ -z "${is_skipped:-}" ] || continue
-                for link in $(grep -oP '\]\(\K[^)#]+' <<<"$line"); do list "$(realpath --relative-to=. "docs/$link")"; done
+                while read -r link; do
+                    list "$(realpath --relative-to=. "docs/$link")"
+                done < <(grep -oP '\]\(\K[^)#]+' <<<"$line")
                 ;;
         esac
     done <docs/README.md

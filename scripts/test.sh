@@ -112,10 +112,18 @@ is_selected() {
     return 1
 }
 
+# needs PART...: prints what these parts need, one word a line.
+needs() {
+    local owner
+    for owner in "$@"; do
+        sed -n "s/^$owner //p" <<<"$table"
+    done | xargs -rn 1 | sort -u
+}
+
 # Checks the system first, because the downloads and builds after that take minutes.
 prepare() {
     local need program system=() downloads=()
-    for need in $(for part in "$@"; do sed -n "s/^$part //p" <<<"$table"; done | xargs -rn 1 | sort -u); do
+    for need in $(needs "$@"); do
         case $need in
             azurite | clients | docker | etcd | grpcurl | kubernetes | libraries | suites | versitygw) downloads+=("$need") ;;
             *) system+=("$need") ;;

@@ -30,9 +30,9 @@ expect examples/kafka/pom.xml '      <version>'
 expect storage-node/console/package.json '  "version": "'
 
 # The checks of compatibility pass for a release without fixtures.
-for release in $(sed -nE 's/^## ([^ ]+) - [0-9]{4}-[0-9]{2}-[0-9]{2}$/\1/p' CHANGELOG.md); do
+while read -r release; do
     [ -d "e2e/fixtures/releases/$release" ] || problems+=("$release has no fixtures: run \`make fixtures\`.")
-done
+done < <(sed -nE 's/^## ([^ ]+) - [0-9]{4}-[0-9]{2}-[0-9]{2}$/\1/p' CHANGELOG.md)
 
 if [ $# -gt 0 ]; then
     [ "$1" = "v$version" ] || problems+=("The tag is $1, but the workspace has the version $version.")

@@ -26,7 +26,7 @@ keeps the map=has a metadata replica'
 # Not checked: other authors, and generated files.
 others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!e2e/fixtures/releases' ':!scripts/words.sh')
 
-{ git grep -InowiE "$(sed 's/=.*//' <<<"$WORDS" | paste -sd '|')" -- . "${others[@]}" || [ $? -eq 1 ]; } |
+{ git grep -InowiE "$(cut -d = -f 1 <<<"$WORDS" | paste -sd '|')" -- . "${others[@]}" || [ $? -eq 1 ]; } |
     awk -F: '
         BEGIN { count = split(ENVIRON["WORDS"], words, "\n") }
         {

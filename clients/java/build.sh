@@ -21,7 +21,7 @@ sources=$(cd "$here" && find . ../../proto/trilith -type f -not -path './target/
 if [ "$(cat "$out/built" 2>/dev/null)" = "$sources" ]; then
     exit 0
 fi
-rm -rf "$out"/{built,maven,lib,classes,driver,test,tour,example}
+rm -rf "${out:?}"/{built,maven,lib,classes,driver,test,tour,example}
 
 if ! timeout 900 mvn --quiet --batch-mode --file "$here/pom.xml" -Doutput="$out/maven" package \
     org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \

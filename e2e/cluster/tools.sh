@@ -7,7 +7,7 @@ readonly unoptimised="all=-N -l -dwarf=false"
 
 # build_tool NAME: builds a program unless the cache has it for the current state of its module.
 build_tool() {
-    local name=$1 module=$here/modules/$1 package version flags="-s -w" compiler_flags= stamp prebuilt
+    local name=$1 module=$here/modules/$1 package version flags="-s -w" compiler_flags='' stamp prebuilt
     mkdir -p "$bin"
     if prebuilt=$("$scripts/prebuilt.sh" "$name"); then
         rm -f "$bin/.$name".*

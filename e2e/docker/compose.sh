@@ -20,7 +20,7 @@ fail() {
 }
 
 compose() { docker compose "${options[@]}" "$@"; }
-up() { compose up --detach --wait --wait-timeout 300 "$@"; }
+up() { compose up --detach --wait --wait-timeout 300; }
 trilith() { "$built/trilith" --endpoint 127.0.0.1:7400 --timeout 60s "$@"; }
 http() { curl --silent --show-error --fail --max-time 60 "http://127.0.0.1:7402$1" "${@:2}"; }
 

@@ -69,7 +69,7 @@ is_serving() {
 check_checksums() {
     cd "$dist"
     sha256sum --check --strict SHA256SUMS
-    diff <(ls --ignore SHA256SUMS | sort) <(cut -c 67- SHA256SUMS | sort)
+    diff <(find . -type f ! -name SHA256SUMS -printf '%P\n' | sort) <(cut -c 67- SHA256SUMS | sort)
 }
 
 check_sboms() {

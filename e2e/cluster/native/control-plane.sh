@@ -4,7 +4,7 @@ start_control_plane() {
     local name
     make_certificates
     make_group control-plane
-    cd "$run"
+    cd "$run" || exit
     # The cluster need not survive a crash of the host, so etcd does not sync.
     spawn control-plane etcd "$bin/etcd" --data-dir "$run/etcd" --unsafe-no-fsync \
         --listen-client-urls http://127.0.0.1:12379 --advertise-client-urls http://127.0.0.1:12379 \
@@ -12,9 +12,9 @@ start_control_plane() {
         --initial-cluster default=http://127.0.0.1:12380
     # Nodes read their zone from a label of their pod. Before Kubernetes 1.35, that needs a feature gate.
     spawn control-plane apiserver "$bin/kube-apiserver" --etcd-servers=http://127.0.0.1:12379 \
-        --bind-address=$host --advertise-address=$host --secure-port=6443 \
+        --bind-address="$host" --advertise-address="$host" --secure-port=6443 \
         --tls-cert-file=pki/apiserver.crt --tls-private-key-file=pki/apiserver.key --client-ca-file=pki/ca.crt \
-        --service-cluster-ip-range=$services --service-account-issuer=https://kubernetes.default.svc \
+        --service-cluster-ip-range="$services" --service-account-issuer=https://kubernetes.default.svc \
         --service-account-key-file=pki/accounts.pub --service-account-signing-key-file=pki/accounts.key \
         --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --allow-privileged=true \
         --kubelet-client-certificate=pki/admin.crt --kubelet-client-key=pki/admin.key \
@@ -26,7 +26,7 @@ start_control_plane() {
         --authorization-kubeconfig=kube-controller-manager.kubeconfig --use-service-account-credentials=true \
         --service-account-private-key-file=pki/accounts.key --root-ca-file=pki/ca.crt \
         --cluster-signing-cert-file=pki/ca.crt --cluster-signing-key-file=pki/ca.key \
-        --service-cluster-ip-range=$services --leader-elect=false --node-monitor-grace-period=40s
+        --service-cluster-ip-range="$services" --leader-elect=false --node-monitor-grace-period=40s
     spawn control-plane scheduler "$bin/kube-scheduler" --kubeconfig=kube-scheduler.kubeconfig \
         --authentication-kubeconfig=kube-scheduler.kubeconfig --authorization-kubeconfig=kube-scheduler.kubeconfig \
         --leader-elect=false

@@ -43,7 +43,6 @@ make_group() {
 spawn() {
     local branch=$1 name=$2
     shift 2
-    # shellcheck disable=SC2016
     setsid bash -c 'echo $$ >"$1"; shift; exec "$@"' spawn "$(tracking)/$group_root/$branch/daemons/cgroup.procs" "$@" \
         >>"$run/logs/$name.log" 2>&1 </dev/null &
 }
