@@ -17,6 +17,7 @@ case $1 in
     mdbook) packages=(mdbook=0.5.2) ;;
     python3.13) packages=(python=3.13 pip) ;;
     valkey-server) packages=(valkey-server=9.1.0) ;;
+    kvrocks) packages=(kvrocks=2.14.0) ;;
     docker-compose | docker-buildx | nginx) packages=(docker-compose=5.5.1 docker-buildx=0.34.1 nginx=1.30.0) ;;
     *) exit 1 ;;
 esac
