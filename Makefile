@@ -228,7 +228,7 @@ SECTIONS ?= speed endurance failover
 .PHONY: bench-queues
 bench-queues: optimised ## Compare collections and job queues with Valkey, and update their page; the failover needs root
 	@scripts/prerequisites.sh $(if $(filter speed,$(SECTIONS)),node python) $(if $(filter failover,$(SECTIONS)),root ip)
-	@'$(OPTIMISED)/trilith-bench' queues $(SECTIONS) --page docs/internals/benchmarks/queues.md $(ARGS)
+	@'$(OPTIMISED)/trilith-bench' queues $(SECTIONS) --page .trilith/queues.md $(ARGS)
 
 .PHONY: bench-backups
 bench-backups: optimised ## Measure backups and restores beside cp, and their effect on puts

@@ -44,7 +44,7 @@ pub struct CompareArguments {
     #[arg(long, value_delimiter = ',', value_name = "SECTIONS")]
     only: Vec<String>,
     /// Output file for the page. Plots and raw results go into a folder with the same name.
-    /// Default: docs/internals/benchmarks/compare.md, or .trilith/compare.md with --quick.
+    /// Default: .trilith/compare.md, or .trilith/compare.md with --quick.
     #[arg(long, value_name = "FILE")]
     page: Option<PathBuf>,
     /// Keep the existing results of the sections that are not measured again.
@@ -59,7 +59,7 @@ pub struct CompareArguments {
 pub async fn run(arguments: CompareArguments) -> anyhow::Result<()> {
     let (default_rounds, default_page, sections) = match arguments.quick {
         true => (1, ".trilith/compare.md", sections::all(Duration::from_secs(1), 10)),
-        false => (3, "docs/internals/benchmarks/compare.md", sections::all(Duration::from_secs(4), 1)),
+        false => (3, ".trilith/compare.md", sections::all(Duration::from_secs(4), 1)),
     };
     let names: Vec<&str> = sections.iter().map(|section| section.name).collect();
     if let Some(unknown) = arguments.only.iter().find(|name| !names.contains(&name.as_str())) {

@@ -28,7 +28,7 @@ const REST_GOAL: f64 = 25_000.0 / 79_000.0;
 /// Flags of `protocols`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  trilith-bench protocols --markdown docs/internals/benchmarks/protocols.md --json docs/internals/benchmarks/protocols.json
+  trilith-bench protocols --markdown .trilith/protocols.md --json docs/internals/benchmarks/protocols.json
   trilith-bench protocols --quick
   trilith-bench protocols --redis-only")]
 pub struct ProtocolsArguments {

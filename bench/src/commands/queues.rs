@@ -1,4 +1,4 @@
-//! Collections and job queues, compared with Valkey. `docs/internals/benchmarks/queues.md` has the method.
+//! Collections and job queues, compared with Valkey. `.trilith/queues.md` has the method.
 //!
 //! Each section starts its own servers, and returns the rows of a table. The scripts in `bench/` are found
 //! from the current folder, which must be the root of the repository.
@@ -27,7 +27,7 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_mins(10);
 #[command(after_help = "Examples:
   trilith-bench queues speed --rounds 1 --members 10000
   trilith-bench queues endurance --pushes 100000 --intervals 2 --interval-seconds 5
-  trilith-bench queues failover --page docs/internals/benchmarks/queues.md")]
+  trilith-bench queues failover --page .trilith/queues.md")]
 pub struct QueuesArguments {
     /// The sections to run.
     #[arg(required = true, value_enum)]

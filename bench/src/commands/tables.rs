@@ -29,7 +29,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Flags of `tables`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  trilith-bench tables --markdown docs/internals/benchmarks/tables.md
+  trilith-bench tables --markdown .trilith/tables.md
   trilith-bench tables --rounds 1 --seconds 1")]
 pub struct TablesArguments {
     #[command(flatten)]

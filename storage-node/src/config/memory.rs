@@ -24,7 +24,7 @@ use units::ByteSize;
 /// The memtables of each database: one is active, three may wait to be flushed.
 pub const MEMTABLE_COUNT: u64 = 4;
 /// The memory of a replica without client sessions: the tasks, channels and buffers of its Raft
-/// group. `docs/internals/benchmarks/data-plane.md` has the measurement.
+/// group.
 const IDLE_REPLICA_MEMORY: ByteSize = ByteSize::kib(170);
 /// The memory that each replica needs on average, with its part of all client sessions.
 const REPLICA_MEMORY: ByteSize = ByteSize::kib(200);

@@ -308,7 +308,7 @@ fn nothing_moves_while_an_unreachable_node_may_return() {
     assert!(world.state.ended_moves().count() > 0);
 }
 
-/// 10,000 partitions of 5 GB. `docs/internals/benchmarks/scaling.md` has the results.
+/// 10,000 partitions of 5 GB.
 #[test]
 #[ignore = "make bench-limits"]
 fn a_hundred_nodes_with_fifty_terabytes() {
