@@ -1,4 +1,5 @@
-//! Measures the numbers in `docs/operating/tuning.md`, which says how to run this.
+//! Measures the storage options that `docs/operating/tuning.md` gives advice on:
+//! `cargo test --workspace --lib -- --ignored --nocapture --test-threads 1 measurements`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Damages the files and the disk of one node under load. No request may fail, and the repair is automatic.
 //!
-//! `E2E_MEBIBYTES=1024` measures the times in `docs/operating/repair.md`.
+//! `E2E_MEBIBYTES` sets the size of the data.
 
 use std::fs;
 use std::path::PathBuf;
