@@ -6,7 +6,7 @@
 //!      └────── counts ◀── RemoteSubscribers ◀── reports ────┘
 //! ```
 //!
-//! A subscriber that may have missed a message is disconnected. See docs/internals/decisions/0073.
+//! A subscriber that may have missed a message is disconnected. See `docs/internals/protocols.md#pubsub`.
 
 mod broadcast;
 mod channels;

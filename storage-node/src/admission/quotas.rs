@@ -1,4 +1,4 @@
-//! Enforces the quotas of tables (decision 0065).
+//! Enforces the quotas of tables: see `docs/internals/admission.md#quotas`.
 //!
 //! Each node reports how many operations clients ask of a table. The metadata leader responds with the sum over
 //! all nodes, and with the size of the table. So a node knows its share of the rate without a call for each

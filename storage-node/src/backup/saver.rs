@@ -10,8 +10,7 @@
 //! `PinState` must be sent only to nodes that have responded to `HoldWrites`. On the others, the hold may
 //! begin too late: after the writes to partitions on other nodes have continued.
 //!
-//! `docs/internals/decisions/0042-take-a-backup-at-one-moment-by-holding-writes.md` and
-//! `docs/internals/decisions/0044-back-up-changes-in-numbered-increments.md` have the reasons.
+//! `docs/internals/backups.md` describes the design.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,8 +4,8 @@
 //! majority. So a follower whose response came after the commit gets its next entries later, several in one append.
 //! If its response comes first, it gets them at once again.
 //!
-//! The delays grow with the time that an append takes, and so with the load. `docs/internals/decisions/0048` has the
-//! measurements.
+//! The delays grow with the time that an append takes, and so with the load.
+//! `docs/internals/replication.md` has the gain and the costs.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! The latency of an entry is the round trip to a majority, and the service time of processors and disks.
 //! Further entries can use the round trip. In the service time they would only queue, and each has a fixed cost.
 //! So entries follow each other at half the service time: each node needs at most about that much. If the nodes
-//! get busy, the service time grows, and so do the entries. `docs/internals/decisions/0062` has the measurements.
+//! get busy, the service time grows, and so do the entries.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! RocksDB rewrites the oldest blob files in each compaction, however little garbage they have. With small keys,
 //! that writes far more than it frees. So this module enables it only while there is much garbage.
-//! `docs/internals/decisions/0064` has the measurements.
+//! `docs/internals/storage.md#blob-files` has the gain and the costs.
 
 use std::sync::atomic::Ordering;
 
