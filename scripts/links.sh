@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Finds broken links: those of Markdown files to files and headings, and paths of this repository that a
+# Finds broken links: those of Markdown files to files and headings, and the paths and decisions that a
 # document, a comment or a message names. Links to other sites are not checked.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -27,9 +27,14 @@ broken=$(
         [[ $link != '#'* ]] || link=${page##*/}$link
         check "$page:$line" "$(dirname "$page")/$link"
     done
-    git grep -InoP "(?<![\\w/.-])docs/[\\w/-]+(\\.md(#[\\w-]+)?|/\\d{4}\\b)|\`\\K($folders)/[\\w/.-]+\\.(rs|sh|md|tsx?|yaml|toml)(?=\`)" |
+    git grep -InoP "(?<![\\w/.-])docs/[\\w/-]+\\.md(#[\\w-]+)?|\`\\K($folders)/[\\w/.-]+\\.(rs|sh|md|tsx?|yaml|toml)(?=\`)" |
         while IFS=: read -r file line path; do
             [ -e "$(dirname "$file")/$path" ] || check "$file:$line" "$path"
         done
+    git grep -InoiP '\bdecisions?[ /]\K\d+((, | and )\d+)*' | while IFS=: read -r file line numbers; do
+        for number in ${numbers//[^0-9]/ }; do
+            check "$file:$line" "$(printf 'docs/internals/decisions/%04d' "$((10#$number))")"
+        done
+    done
 )
 [ -z "$broken" ] || { echo "$broken" >&2 && exit 1; }
