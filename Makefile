@@ -169,6 +169,7 @@ lints: prerequisites console
 counts: console ## Compare the instruction counts of hot paths with the recorded ones; ARGS=record updates them
 	@scripts/prerequisites.sh valgrind
 	@CARGO_INCREMENTAL=0 cargo build --locked --workspace --exclude trilith-fuzz --bin counts
+	@CARGO_INCREMENTAL=0 cargo test --quiet --locked --workspace --exclude trilith-fuzz --bin counts
 	@'$(BINARIES)/counts' $(ARGS)
 
 .PHONY: fix

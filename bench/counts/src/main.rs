@@ -58,7 +58,7 @@ fn main() -> anyhow::Result<ExitCode> {
     };
     let comparison = now.beside(&before);
     print!("{}", comparison.text);
-    Ok(if comparison.differs { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if comparison.has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// Counts the instructions per operation.

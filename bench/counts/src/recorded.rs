@@ -7,8 +7,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 
-/// The counts of an unchanged program vary by less than this, because hash maps have random seeds.
-const TOLERANCE_PERCENT: f64 = 3.0;
+/// Unrelated changes affect what the compiler inlines. In the history of `counts.txt`, `redis-request`
+/// rose by 2.8 % and `item-bytes` by 7.0 % without a change of their code.
+const TOLERANCE_PERCENT: f64 = 8.0;
 const HEAD: &str =
     "# Instructions per operation, counted by `make counts` and written by `make counts ARGS=record`.\n";
 const MADE_WITH: &str = "made with ";
@@ -27,8 +28,8 @@ pub struct Recorded {
 pub struct Comparison {
     /// The comparison as a table.
     pub text: String,
-    /// Whether the count of a path changed by more than the tolerance.
-    pub differs: bool,
+    /// Whether a count rose by more than the tolerance, or the record lists other paths.
+    pub has_failed: bool,
 }
 
 impl Recorded {
@@ -65,34 +66,66 @@ impl Recorded {
     /// Compares these counts with recorded ones.
     pub fn beside(&self, before: &Self) -> Comparison {
         let mut text = format!("{:<24} {:>8} {:>8}\n", "instructions", "recorded", "now");
-        let mut differs = false;
+        let mut has_failed = false;
         for (name, now) in &self.counts {
             let Some(was) = before.counts.get(name) else {
                 let _ = writeln!(text, "{name:<24} {:>8} {now:>8}   NEW", "");
-                differs = true;
+                has_failed = true;
                 continue;
             };
             let percent = (*now as f64 / *was as f64 - 1.0) * 100.0;
             let verdict = match percent {
                 _ if percent > TOLERANCE_PERCENT => "MORE",
-                _ if percent < -TOLERANCE_PERCENT => "FEWER",
+                _ if percent < -TOLERANCE_PERCENT => "fewer: record it",
                 _ => "",
             };
-            differs |= !verdict.is_empty();
+            has_failed |= percent > TOLERANCE_PERCENT;
             text += format!("{name:<24} {was:>8} {now:>8} {percent:>+6.1} % {verdict}").trim_end();
             text.push('\n');
         }
         for removed in before.counts.keys().filter(|name| !self.counts.contains_key(*name)) {
             let _ = writeln!(text, "{removed:<24} is no longer counted");
-            differs = true;
+            has_failed = true;
         }
-        if differs {
+        if has_failed {
             let _ = write!(
                 text,
-                "\nCounts differ by more than {TOLERANCE_PERCENT} %. Fix an unintended increase. Record \
-                 intended changes and improvements in the same commit:\nmake counts ARGS=record\n"
+                "\nA count rose by more than {TOLERANCE_PERCENT} %, or the list of paths changed. Fix an \
+                 unintended increase. Record an intended change in the same commit:\nmake counts ARGS=record\n"
             );
         }
-        Comparison { text, differs }
+        Comparison { text, has_failed }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counts(counts: &[(&str, u64)]) -> Recorded {
+        let counts = counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
+        Recorded { made_with: String::new(), counts }
+    }
+
+    #[test]
+    fn only_a_rise_above_the_tolerance_fails() {
+        let before = counts(&[("get", 1000), ("put", 1000)]);
+        assert!(!counts(&[("get", 1079), ("put", 1000)]).beside(&before).has_failed);
+        assert!(counts(&[("get", 1081), ("put", 500)]).beside(&before).has_failed);
+    }
+
+    #[test]
+    fn a_large_fall_passes_and_asks_for_a_record() {
+        let comparison = counts(&[("get", 500)]).beside(&counts(&[("get", 1000)]));
+        assert!(!comparison.has_failed);
+        assert!(comparison.text.contains("-50.0 % fewer: record it"), "{}", comparison.text);
+    }
+
+    #[test]
+    fn the_record_must_list_the_counted_paths() {
+        let one = counts(&[("get", 1000)]);
+        let two = counts(&[("get", 1000), ("put", 1000)]);
+        assert!(two.beside(&one).has_failed);
+        assert!(one.beside(&two).has_failed);
     }
 }
