@@ -84,6 +84,11 @@ test-all: ## Run `make verify` and all parts of the tests; this needs root, and 
 	@$(MAKE) verify
 	@scripts/test.sh all
 
+# This is not a part of `make test-all`, because it compiles all dependencies again.
+.PHONY: test-arm64
+test-arm64: binaries ## Cross-compile the node for arm64, and try it under QEMU
+	@scripts/arm64.sh
+
 test-%: ## Run one part of the tests, for example: make test-kubernetes ARGS="2 3"
 	@scripts/test.sh $*
 

@@ -62,6 +62,11 @@ check() {
             rustup run nightly rustc --version >/dev/null 2>&1 ||
                 problems+=("Nightly Rust is missing: run \`rustup toolchain install nightly\`.")
             ;;
+        arm64)
+            has aarch64-linux-gnu-g++ || missing+=(g++-aarch64-linux-gnu)
+            [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] ||
+                problems+=("Rust's library for arm64 is missing: run \`rustup target add aarch64-unknown-linux-gnu\`.")
+            ;;
         micromamba)
             has micromamba || problems+=("micromamba is missing: install it from https://mamba.readthedocs.io, or start Docker.")
             ;;
