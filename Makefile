@@ -157,6 +157,10 @@ checks: prerequisites
 	@scripts/breaking.sh
 	@scripts/shell-lints.sh
 
+.PHONY: advisories
+advisories: ## Check the dependencies for known vulnerabilities; needs the network
+	@scripts/advisories.sh $(ARGS)
+
 # Clones share the results of clippy. This argument makes it check again after another clone has run it.
 CLONE := --cfg 'clone="$(CURDIR)"'
 

@@ -3,12 +3,12 @@
 # Also checks that tests do not compile dependencies of the programs again with other features, and that
 # the state machine is pure.
 #
-# Advisories are checked only if their database has been downloaded (cargo deny fetch), because a
-# build must not depend on the network.
+#     scripts/deny.sh [advisories]     with the argument, it only checks for advisories and yanked crates
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 deny=$(scripts/prebuilt.sh cargo-deny || command -v cargo-deny || scripts/cargo-tool.sh cargo-deny 0.20.2 --no-default-features)
+[ "${1:-}" != advisories ] || exec "$deny" --locked check --hide-inclusion-graph advisories
 
 features() {
     cargo tree --locked --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)$//' | sort --unique
@@ -31,13 +31,4 @@ if [ -n "$impure" ]; then
     exit 1
 fi
 
-checks=(bans licenses sources)
-offline=()
-# Not in CI: a new advisory is not the fault of a change.
-if [ "${CI:-}" != true ] && [ -d "${CARGO_HOME:-$HOME/.cargo}/advisory-dbs" ]; then
-    # cargo deny reads the dependencies of all systems.
-    cargo fetch --locked --quiet
-    checks+=(advisories)
-    offline=(--offline)
-fi
-exec "$deny" --log-level warn --locked "${offline[@]}" check --hide-inclusion-graph "${checks[@]}"
+exec "$deny" --log-level warn --locked check --hide-inclusion-graph bans licenses sources

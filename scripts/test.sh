@@ -3,6 +3,7 @@
 #
 #     scripts/test.sh PART...              `make test` is the part `fast`; `all` stands for all parts
 #     scripts/test.sh --prepare PART...    only checks and installs what they need
+#     scripts/test.sh --list               prints all parts
 #
 # A Rust test is in the part `fast`, unless it names another one: #[ignore = "make test-PART"].
 #
@@ -282,6 +283,10 @@ clean_up() {
 only_prepare=
 [ "${1:-}" != --prepare ] || { only_prepare=yes && shift; }
 mapfile -t all < <(awk 'NF && $1 != "benchmarks" { print $1 }' <<<"$table")
+if [ "$*" = --list ]; then
+    printf '%s\n' "${all[@]}"
+    exit
+fi
 parts=("${@:-fast}")
 [ "$*" != all ] || parts=("${all[@]}")
 for part in "${parts[@]}"; do
