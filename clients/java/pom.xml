@@ -19,7 +19,7 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <grpc.version>1.85.1</grpc.version>
+    <grpc.version>1.86.0</grpc.version>
     <!-- Not the newest: generated code needs a runtime that is not older, and frameworks choose theirs. -->
     <protobuf.version>4.33.5</protobuf.version>
     <output>${project.basedir}/target</output>
