@@ -10,7 +10,10 @@
 //! ```
 //!
 //! [`plan`] has the decisions, and the crate `backup_store` the files. Saver and restorer share the rate limit
-//! of Raft snapshots, and use at most [`MAX_MEMORY_BYTES`].
+//! of Raft snapshots.
+//!
+//! No pool limits their memory. It follows from the sizes of their buffers, and from the number of files and
+//! partitions that they work on at the same time.
 
 use std::sync::Arc;
 
@@ -41,9 +44,6 @@ mod verification;
 pub use restorer::Restorer;
 pub use saver::Saver;
 pub use stores::{OpenStore, RealStores, Stores};
-
-/// The maximum memory of a node for backups and restores together.
-pub const MAX_MEMORY_BYTES: usize = 96 << 20;
 
 /// The part of the metadata leader in backups. It is idle on other nodes.
 pub struct Backups {

@@ -22,7 +22,7 @@ use crate::raft::network::throttle::SnapshotThrottle;
 use crate::seams::simulation::{self, Rule};
 use crate::seams::threads;
 
-/// Each file needs about 20 MiB of memory.
+/// Each file holds its unfinished blocks and the parts of its upload in memory.
 const MAX_CONCURRENT_FILES: usize = 2;
 const MIN_ERROR_PAUSE: Duration = Duration::from_secs(1);
 const MAX_ERROR_PAUSE: Duration = Duration::from_secs(30);
