@@ -17,9 +17,18 @@ const COMMENTS: [&str; 7] =
 #[derive(Clone, Copy, PartialEq)]
 enum Api {
     Kubernetes,
-    /// Requests and responses share schemas, and a response may get a required field. So `required` is not
-    /// checked.
+    /// Requests and responses share schemas, and a response may get a required field. So `required` is left
+    /// to [`new_requirements`].
     Rest,
+}
+
+/// Lists the breaking changes between two whole documents.
+fn compare(api: Api, old: &Value, new: &Value) -> Vec<String> {
+    let mut changes = breaking_changes(api, "", old, new);
+    if api == Api::Rest {
+        changes.extend(new_requirements(old, new));
+    }
+    changes
 }
 
 /// Lists what `new` removes, changes or restricts.
@@ -74,13 +83,12 @@ fn changes_of_element(api: Api, path: &str, old: &Value, new: &[Value]) -> Vec<S
 /// Whether a keyword may reject a value that it accepted before. `None`: the keyword is no restriction.
 fn is_stricter(keyword: &str, old: &Value, new: &Value) -> Option<bool> {
     // Only the rule of a validation matters, not its message.
-    let elements = |list: &Value| -> Vec<Value> {
-        let list = list.as_array().into_iter().flatten();
-        list.map(|element| element.get("rule").unwrap_or(element).clone()).collect()
+    let rules = |list: &Value| -> Vec<Value> {
+        elements(list).map(|element| element.get("rule").unwrap_or(element).clone()).collect()
     };
     let has_more = |one: &Value, other: &Value| {
-        let other = elements(other);
-        elements(one).iter().any(|element| !other.contains(element))
+        let other = rules(other);
+        rules(one).iter().any(|element| !other.contains(element))
     };
     let is_stricter = match keyword {
         "required" | "x-kubernetes-validations" => has_more(new, old),
@@ -91,6 +99,68 @@ fn is_stricter(keyword: &str, old: &Value, new: &Value) -> Option<bool> {
         _ => return None,
     };
     Some(!new.is_null() && (old.is_null() || is_stricter))
+}
+
+/// Lists the operations that may reject an old request, because it lacks a parameter, a body or a field.
+fn new_requirements(old: &Value, new: &Value) -> Vec<String> {
+    let mut changes = Vec::new();
+    for (path, methods) in members(&old["paths"]) {
+        for (method, operation) in members(methods) {
+            let before = request_of(old, operation);
+            let after = request_of(new, &new["paths"][path][method]);
+            changes.extend(newly_required(&format!("{method} {path}"), &before, &after));
+        }
+    }
+    changes
+}
+
+/// The request of an operation as one schema. Its parameters and its body are the fields.
+fn request_of(document: &Value, operation: &Value) -> Value {
+    let body = &operation["requestBody"];
+    let parameters = elements(&operation["parameters"]).filter(|parameter| parameter["required"] == true);
+    let mut required: Vec<Value> = parameters.map(|parameter| parameter["name"].clone()).collect();
+    if body["required"] == true {
+        required.push(json!("requestBody"));
+    }
+    let mut schemas = Map::new();
+    add_referenced_schemas(document, body, &mut schemas);
+    json!({ "required": required, "content": body["content"], "schemas": schemas })
+}
+
+fn add_referenced_schemas(document: &Value, value: &Value, schemas: &mut Map<String, Value>) {
+    if let Some(reference) = value["$ref"].as_str()
+        && let Some(schema) = document.pointer(reference.trim_start_matches('#'))
+        && schemas.insert(reference.to_owned(), schema.clone()).is_none()
+    {
+        add_referenced_schemas(document, schema, schemas);
+    }
+    for child in members(value).map(|(_, child)| child).chain(elements(value)) {
+        add_referenced_schemas(document, child, schemas);
+    }
+}
+
+/// Visits only what `old` has, so a new optional object may have required fields.
+fn newly_required(path: &str, old: &Value, new: &Value) -> Vec<String> {
+    let added = elements(&new["required"]).filter(|name| !elements(&old["required"]).any(|old| old == *name));
+    let mut changes: Vec<String> = added.map(|name| format!("{path} now requires {name}")).collect();
+    for (key, child) in members(old) {
+        changes.extend(newly_required(&format!("{path}/{key}"), child, &new[key]));
+    }
+    for variant in elements(old) {
+        let successors =
+            elements(new).filter(|other| breaking_changes(Api::Rest, path, variant, other).is_empty());
+        let closest = successors.map(|other| newly_required(path, variant, other)).min_by_key(Vec::len);
+        changes.extend(closest.into_iter().flatten());
+    }
+    changes
+}
+
+fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn elements(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
 }
 
 /// Reads YAML or JSON. A missing file is null.
@@ -115,7 +185,7 @@ fn no_release_is_broken() {
     for (api, baseline, current) in files {
         let (old, name) = (read(&baseline), baseline.display());
         assert!(old.is_object(), "{name} is missing");
-        let changes = breaking_changes(api, "", &old, &read(&current)).join("\n");
+        let changes = compare(api, &old, &read(&current)).join("\n");
         assert!(
             changes.is_empty(),
             "breaking changes since {name}; see docs/reference/stability.md:\n{changes}"
@@ -132,7 +202,7 @@ fn after_setting(api: Api, old: &Value, pointer: &str, key: &str, value: &Value)
         _ => object.insert(key.to_owned(), value.clone()),
     };
     assert_ne!(previous.unwrap_or_default(), *value, "{pointer}/{key} does not change");
-    breaking_changes(api, "", old, &new)
+    compare(api, old, &new)
 }
 
 #[test]
@@ -186,6 +256,36 @@ fn only_breaking_changes_of_the_rest_api_are_reported() {
         (false, "", "put", json!({})),
         (false, "/get", "parameters", json!([{ "name": "end" }, { "name": "limit", "in": "query" }])),
         (false, "/get/responses/200", "required", json!(["key", "size"])),
+    ] {
+        let changes = after_setting(Api::Rest, &old, pointer, key, &value);
+        assert_eq!(changes.len(), usize::from(is_breaking), "{pointer}/{key} = {value}: {changes:?}");
+    }
+}
+
+#[test]
+fn only_new_requirements_of_old_requests_are_reported() {
+    let old = json!({
+        "paths": { "kv": { "put": {
+            "parameters": [{ "name": "ttl", "required": false }],
+            "requestBody": { "content": { "json": { "schema": { "$ref": "#/Batch" } } } },
+            "responses": { "200": { "$ref": "#/Item" } },
+        }}},
+        "Batch": { "required": ["steps"], "properties": { "steps": { "items": { "$ref": "#/Step" } } } },
+        "Step": { "oneOf": [{ "properties": { "key": { "type": "string" } } }, { "$ref": "#/Batch" }] },
+        "Item": { "type": "object" },
+    });
+    let with_parameter = |required: bool| json!([{ "name": "ttl" }, { "name": "new", "required": required }]);
+    for (is_breaking, pointer, key, value) in [
+        (true, "/paths/kv/put", "parameters", with_parameter(true)),
+        (true, "/paths/kv/put/parameters/0", "required", json!(true)),
+        (true, "/paths/kv/put/requestBody", "required", json!(true)),
+        (true, "/Batch", "required", json!(["steps", "atomic"])),
+        (true, "/Step/oneOf/0", "required", json!(["key"])),
+        (false, "/paths/kv", "post", json!({ "parameters": with_parameter(true) })),
+        (false, "/paths/kv/put", "parameters", with_parameter(false)),
+        (false, "/Batch", "required", Value::Null),
+        (false, "/Batch/properties", "condition", json!({ "required": ["version"] })),
+        (false, "/Item", "required", json!(["key"])),
     ] {
         let changes = after_setting(Api::Rest, &old, pointer, key, &value);
         assert_eq!(changes.len(), usize::from(is_breaking), "{pointer}/{key} = {value}: {changes:?}");
