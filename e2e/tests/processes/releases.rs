@@ -1,4 +1,4 @@
-//! This version reads the data folders, backups and resume tokens of all releases.
+//! This version reads the data folders, backups and resume tokens of all releases, and has their names.
 //!
 //! `e2e/fixtures/write.sh` wrote them, and `e2e/fixtures/check.sh` knows their content.
 
@@ -30,7 +30,7 @@ async fn the_fixtures_of_all_releases_are_readable() -> anyhow::Result<()> {
 async fn this_version_writes_fixtures_and_reads_them() -> anyhow::Result<()> {
     let scenario = Scenario::start("fixtures of this version")?;
     let folder = tempfile::tempdir()?;
-    let release = folder.path().join("release");
+    let release = folder.path().join(env!("CARGO_PKG_VERSION"));
     let programs = find("trilith-node")?.with_file_name("");
     let line = format!("'{FIXTURES}/write.sh' '{}' '{}'", programs.display(), release.display());
     shell("", &line).await?.success()?;
@@ -38,24 +38,35 @@ async fn this_version_writes_fixtures_and_reads_them() -> anyhow::Result<()> {
 }
 
 async fn read_fixtures(scenario: &Scenario, release: &Path) -> anyhow::Result<()> {
-    let files = unpack(&release.join("data.tar.gz"))?;
+    let files = unpack(release)?;
     let key = format!("--encryption-key={}", files.path().join("key").display());
-    for (name, arguments) in [("plain", &[][..]), ("encrypted", &[key.as_str()][..])] {
-        scenario.log(format_args!("{}: {name}", release.display()));
-        let cluster = start_node(release, files.path().join(name), arguments).await?;
-        cluster.await_healthy().await?;
-        check(cluster, name, release, files.path()).await?;
-    }
-    scenario.log(format_args!("{}: backup", release.display()));
-    let files = unpack(&release.join("backup.tar.gz"))?;
-    let cluster = start_node(release, files.path().join("data"), &[]).await?;
-    check(cluster, "backup", release, files.path()).await
+    let credentials = format!("--backup-credentials={}", files.path().join("credentials").display());
+    let read_data_folders = async {
+        for (name, arguments) in
+            [("plain", &[][..]), ("encrypted", &[key.as_str(), credentials.as_str()][..])]
+        {
+            scenario.log(format_args!("{}: {name}", release.display()));
+            let cluster = start_node(release, files.path().join(name), arguments).await?;
+            cluster.await_healthy().await?;
+            check(cluster, name, release, files.path()).await?;
+        }
+        Ok(())
+    };
+    let restore_backup = async {
+        scenario.log(format_args!("{}: backup", release.display()));
+        let cluster = start_node(release, files.path().join("data"), &[]).await?;
+        check(cluster, "backup", release, files.path()).await
+    };
+    tokio::try_join!(read_data_folders, restore_backup)?;
+    Ok(())
 }
 
-fn unpack(archive: &Path) -> anyhow::Result<tempfile::TempDir> {
+fn unpack(release: &Path) -> anyhow::Result<tempfile::TempDir> {
     let folder = tempfile::tempdir()?;
-    let (from, to) = (archive.display().to_string(), folder.path().display().to_string());
-    run_blocking("tar", &["-xzf", &from, "-C", &to])?;
+    let target = folder.path().display().to_string();
+    for name in ["data.tar.gz", "backup.tar.gz"] {
+        run_blocking("tar", &["-xzf", &release.join(name).display().to_string(), "-C", &target])?;
+    }
     Ok(folder)
 }
 
@@ -73,8 +84,10 @@ async fn start_node(release: &Path, data: PathBuf, arguments: &[&str]) -> anyhow
 }
 
 async fn check(cluster: Cluster, name: &str, release: &Path, files: &Path) -> anyhow::Result<()> {
-    let (release, http, files) = (release.display(), cluster.http_address(0)?, files.display());
-    let line = format!("'{FIXTURES}/check.sh' {name} '{release}' {http} '{files}/backup'");
+    let folders = format!("'{}' '{}'", release.display(), files.display());
+    let addresses =
+        format!("{} {} {}", cluster.http_address(0)?, cluster.redis_address(0)?, cluster.text_address(0)?);
+    let line = format!("'{FIXTURES}/check.sh' {name} {folders} {addresses}");
     shell(&cluster.endpoints(), &line).await?.success()?;
     cluster.finish()
 }
