@@ -262,11 +262,18 @@ images: ## Build the images of the node, the operator, the command line and the 
 	@{ docker info && docker buildx version; } >/dev/null 2>&1 || $(MAKE) binaries >&2
 	@scripts/images.sh $(ARGS)
 
+# `make release IN_DOCKER=yes` compiles in the Dockerfile, and uses its base image. This needs a registry.
+IN_DOCKER ?=
+
 .PHONY: release
 release: prerequisites console ## Put programs, images, the chart, clients, SBOMs and checksums into dist/, and try each
-	@scripts/prerequisites.sh qemu buildah curl go java jq node python unzip zip
+	@scripts/prerequisites.sh qemu buildah curl go java jq node python skopeo unzip zip
+ifeq ($(IN_DOCKER),yes)
+	@scripts/release.sh --docker
+else
 	@scripts/optimised.sh trilith trilith-node trilith-operator trilith-shop
 	@scripts/release.sh '$(OPTIMISED)'
+endif
 	@e2e/release/check.sh dist
 
 .PHONY: fixtures

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the images from the Dockerfile as archives that any cluster can load.
 #
-#   scripts/images.sh [--tag TAG] [--revision R] [--binaries FOLDER] [--out FOLDER] [IMAGE...]
+#   scripts/images.sh [--tag TAG] [--revision R] [--binaries FOLDER | --profile dist] [--out FOLDER] [IMAGE...]
 #
 # IMAGE is trilith-node, trilith-operator, trilith or trilith-shop (default: all four), or
 # trilith-workload-checker, which is for tests, or trilith-celery for examples/celery, which has its own
@@ -20,6 +20,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 registry=local.test
 tag=dev
+profile=dev
 binaries=
 revision=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 out=${XDG_CACHE_HOME:-$HOME/.cache}/trilith/images
@@ -34,7 +35,7 @@ fail() {
 
 while [ $# -gt 0 ]; do
     case $1 in
-        --tag | --revision | --binaries | --out)
+        --tag | --revision | --binaries | --profile | --out)
             [ $# -ge 2 ] || fail "$1 needs a value"
             printf -v "${1#--}" '%s' "$2"
             shift 2
@@ -134,7 +135,8 @@ with_docker() {
     fi
     for image in "${selected[@]}"; do
         say "building $image"
-        docker buildx build --load --build-arg PROFILE=dev "${arguments[@]}" \
+        # With provenance, the archive would have an index in place of the image.
+        docker buildx build --load --provenance=false --build-arg "PROFILE=$profile" "${arguments[@]}" \
             --target "$image" --tag "$registry/$image:$tag" . >&2
         docker save --output "$work/image.tar" "$registry/$image:$tag"
         finished "$image"
@@ -197,6 +199,7 @@ finished() {
 if docker info >/dev/null 2>&1 && docker buildx version >/dev/null 2>&1; then
     builder=docker
 else
+    [ "$profile" = dev ] || fail "the profile $profile needs Docker with buildx"
     command -v buildah >/dev/null || fail "this needs Docker with buildx, or buildah: install one of them, and run this again"
     builder=buildah
 fi

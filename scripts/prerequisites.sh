@@ -67,6 +67,7 @@ check() {
             [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] ||
                 problems+=("Rust's library for arm64 is missing: run \`rustup target add aarch64-unknown-linux-gnu\`.")
             ;;
+        syft) has syft || problems+=("Syft is missing: install it from https://github.com/anchore/syft.") ;;
         micromamba)
             has micromamba || problems+=("micromamba is missing: install it from https://mamba.readthedocs.io, or start Docker.")
             ;;

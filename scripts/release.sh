@@ -5,18 +5,24 @@
 #   IMAGE-VERSION-PLATFORM.oci.tar    the images
 #   trilith-VERSION.tgz               the Helm chart
 #   the five clients                  see clients/pack.sh
-#   PROGRAM.cdx.json                  the SBOM of each program and of the web console (CycloneDX)
+#   IMAGE-VERSION-PLATFORM.cdx.json   the SBOM of each image and its programs (CycloneDX)
 #   SHA256SUMS                        the checksums of these files
 #
-#   scripts/release.sh FOLDER                 FOLDER has the optimised programs
-#   scripts/release.sh --development FOLDER   accepts programs for any processor, to try this script
+#   scripts/release.sh [--development] --docker   compiles in the Dockerfile, and uses its base image
+#   scripts/release.sh [--development] FOLDER     takes optimised programs, and the libraries of this machine
 #
+# --development accepts programs for any processor, to try this script.
 # REGISTRY is where the images will be published. It becomes the chart's default for `image.registry`.
 set -euo pipefail
 shopt -s globstar
 development=
 [ "${1:-}" != --development ] || { development=yes && shift; }
-built=$(realpath "$1")
+in_docker=
+if [ "$1" = --docker ]; then
+    in_docker=yes
+else
+    built=$(realpath "$1")
+fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 programs=(trilith trilith-node trilith-operator trilith-shop)
@@ -31,6 +37,21 @@ fail() {
     echo "release: $*" >&2
     exit 1
 }
+
+if [ -n "$in_docker" ]; then
+    scripts/prerequisites.sh syft
+    scripts/images.sh --tag "$version" --profile dist --out "$work/images" >/dev/null
+    # The archive gets the same programs, so they do not need the C library of this machine.
+    built=$work/programs
+    mkdir "$built"
+    for program in "${programs[@]}"; do
+        container=$(docker create "local.test/$program:$version")
+        docker cp "$container:/usr/local/bin/$program" "$built"
+        docker rm "$container" >/dev/null
+    done
+else
+    scripts/images.sh --tag "$version" --binaries "$built" --out "$work/images" >/dev/null
+fi
 
 # Programs run on the oldest supported processor, and explain why they do not run on an older one.
 if [ "$(uname -m)" = x86_64 ] && [ -z "$development" ]; then
@@ -54,9 +75,11 @@ done
 cp LICENSE-APACHE LICENSE-MIT storage-node/packaging/trilith.service storage-node/packaging/trilith.yaml "$work/$name"
 tar -C "$work" --owner=0 --group=0 -czf "dist/$name.tar.gz" "$name"
 
-scripts/images.sh --tag "$version" --binaries "$built" --out "$work/images" >/dev/null
-for archive in "$work/images"/*.tar; do
-    mv "$archive" "dist/$(basename "$archive" .tar)-$platform.oci.tar"
+for image in "${programs[@]}"; do
+    archive=$work/images/$image-$version.tar
+    format=oci-archive
+    ! tar -tf "$archive" manifest.json &>/dev/null || format=docker-archive
+    skopeo copy --quiet "$format:$archive" "oci-archive:dist/$image-$version-$platform.oci.tar:local.test/$image:$version"
 done
 
 # A copy of the sources, because the next steps write beside them.
@@ -76,12 +99,20 @@ cyclonedx=$(scripts/cargo-tool.sh cargo-cyclonedx 0.5.10)
     cd "$work/source"
     "$cyclonedx" cyclonedx --quiet --format json --spec-version 1.5 --describe binaries --no-build-deps
 )
-for program in "${programs[@]}"; do
-    mv "$work/source"/**/"${program}_bin.cdx.json" "dist/$program.cdx.json"
+(cd storage-node/console && npm sbom --sbom-format cyclonedx --omit dev --package-lock-only) >"$work/console.json"
+for image in "${programs[@]}"; do
+    stem=dist/$image-$version-$platform
+    sboms=("$work/source"/**/"${image}_bin.cdx.json")
+    [ "$image" != trilith-node ] || sboms+=("$work/source"/**/trilith_bin.cdx.json "$work/console.json")
+    # Only the base image of the Dockerfile has a package database.
+    if [ -n "$in_docker" ]; then
+        SYFT_CHECK_FOR_APP_UPDATE=false SYFT_FILE_METADATA_SELECTION=none \
+            syft scan "oci-archive:$stem.oci.tar" --output "cyclonedx-json@1.5=$work/base.json"
+        sboms+=("$work/base.json")
+    fi
+    # The first SBOM gets the components of the others.
+    jq --slurp '.[0] + {components: [.[].components[]] | unique_by(."bom-ref")}' "${sboms[@]}" >"$stem.cdx.json"
 done
-if [ -e storage-node/console/dist/index.html ]; then
-    (cd storage-node/console && npm sbom --sbom-format cyclonedx --omit dev --package-lock-only) >dist/trilith-console.cdx.json
-fi
 
 (cd dist && sha256sum -- * >SHA256SUMS)
 printf '%s\n' dist/*

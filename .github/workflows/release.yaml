@@ -15,14 +15,16 @@ defaults:
   run:
     shell: bash
 
-env:
-  RUSTUP_TOOLCHAIN: "1.95"
-
 jobs:
   build:
-    # The programs need at least the C library of this system.
-    runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    strategy:
+      matrix:
+        include:
+          - {runner: ubuntu-24.04, artifact: dist, files: dist}
+          # The other files do not depend on the architecture.
+          - {runner: ubuntu-24.04-arm, artifact: dist-aarch64, files: dist/*-linux-aarch64.*}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 300
     permissions:
       contents: read
     outputs:
@@ -40,27 +42,22 @@ jobs:
           version=$(scripts/version.sh "$GITHUB_REF_NAME")
           registry=${HOST:?set the variable CONTAINER_REGISTRY}/${GITHUB_REPOSITORY_OWNER,,}
           printf '%s\n' "version=$version" "registry=$registry" >>"$GITHUB_OUTPUT"
-      - uses: actions/setup-node@v5
+      - uses: ./.github/actions/setup
         with:
-          node-version: 22
-          package-manager-cache: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: clients/go/go.mod
           cache: false
-      - name: Install Rust
-        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,llvm-tools,rustfmt
-      - name: Allow user namespaces, in which buildah runs the images
-        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - uses: anchore/sbom-action/download-syft@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
+        with:
+          syft-version: v1.44.0
       - run: make verify test
-      - run: make release PGO=yes
+      # Programs that are linked on the runner would need a newer C library than the base image has.
+      - run: make release IN_DOCKER=yes
         env:
           REGISTRY: ${{ steps.names.outputs.registry }}
           SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
-          name: dist
-          path: dist
+          name: ${{ matrix.artifact }}
+          path: ${{ matrix.files }}
           if-no-files-found: error
 
   images:
@@ -69,25 +66,27 @@ jobs:
     timeout-minutes: 30
     environment: release
     permissions:
+      contents: read
+      id-token: write
       packages: write
-    env:
-      REGISTRY: ${{ needs.build.outputs.registry }}
-      VERSION: ${{ needs.build.outputs.version }}
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/checkout@v5
         with:
-          name: dist
-      - name: Push the images and the chart
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: dist*
+          merge-multiple: true
+          path: dist
+      - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
+      - name: Push and sign the images and the chart
         env:
+          REGISTRY: ${{ needs.build.outputs.registry }}
           TOKEN: ${{ github.token }}
+        # All tools read the login of Docker.
         run: |
-          skopeo login "${REGISTRY%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          helm registry login "${REGISTRY%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          for archive in *.oci.tar; do
-            skopeo copy "oci-archive:$archive" "docker://$REGISTRY/${archive%-"$VERSION"-*}:$VERSION"
-          done
-          # The image of the command line has the name of the chart.
-          helm push "trilith-$VERSION.tgz" "oci://$REGISTRY/charts"
+          docker login "${REGISTRY%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          scripts/publish.sh dist "$REGISTRY"
 
   page:
     needs: [build, images]
@@ -96,6 +95,7 @@ jobs:
     environment: release
     permissions:
       contents: write
+      id-token: write
     env:
       GH_TOKEN: ${{ github.token }}
       VERSION: ${{ needs.build.outputs.version }}
@@ -103,10 +103,18 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
-          name: dist
+          pattern: dist*
+          merge-multiple: true
           path: dist
+      - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
+      - name: Sign the checksums of both architectures
+        working-directory: dist
+        run: |
+          rm SHA256SUMS
+          sha256sum -- * >SHA256SUMS
+          cosign sign-blob --yes --bundle SHA256SUMS.sigstore.json SHA256SUMS
       - name: Create the release
         run: |
           gh release create "v$VERSION" dist/* --verify-tag --title "Trilith $VERSION" \
@@ -127,7 +135,7 @@ jobs:
     env:
       VERSION: ${{ needs.build.outputs.version }}
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: dist
       - run: mkdir dist && mv "trilith-$VERSION.tar.gz" ./*.whl dist
@@ -142,7 +150,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: dist
       # The npm of older versions has no trusted publishing.
@@ -161,7 +169,7 @@ jobs:
     permissions:
       packages: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: dist
       # This action configures the server `github` with GITHUB_TOKEN.
@@ -191,7 +199,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - uses: rust-lang/crates-io-auth-action@v1
         id: login
       - env:

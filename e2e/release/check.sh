@@ -9,7 +9,7 @@ set -euo pipefail
 dist=$(realpath "$1")
 shift
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-[ $# -gt 0 ] || set -- checksums sboms chart images python typescript java go rust
+[ $# -gt 0 ] || set -- checksums sboms node chart images python typescript java go rust
 
 version=$("$here/../../scripts/version.sh")
 helm=$("$here/../cluster/cluster" tool helm)
@@ -74,12 +74,17 @@ check_checksums() {
 
 check_sboms() {
     local name
-    for name in "${images[@]}" trilith-console; do
+    for name in "${images[@]}"; do
         jq --exit-status --arg version "$version" \
             '.bomFormat == "CycloneDX" and .metadata.component.version == $version and .components[0] != null' \
-            "$dist/$name.cdx.json"
+            "$dist/$name-$version-$platform.cdx.json"
+    done
+    for name in pkg:cargo/rocksdb@ pkg:npm/preact@; do
+        grep -F "$name" "$dist/trilith-node-$version-$platform.cdx.json"
     done
 }
+
+check_node() { "$here/smoke.sh" trilith-node; }
 
 # With all parts enabled, the chart uses exactly the released images.
 check_chart() {
