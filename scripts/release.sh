@@ -99,7 +99,9 @@ cyclonedx=$(scripts/cargo-tool.sh cargo-cyclonedx 0.5.10)
     cd "$work/source"
     "$cyclonedx" cyclonedx --quiet --format json --spec-version 1.5 --describe binaries --no-build-deps
 )
-(cd storage-node/console && npm sbom --sbom-format cyclonedx --omit dev --package-lock-only) >"$work/console.json"
+# `--omit dev` would also omit Preact, which development packages depend on too.
+(cd storage-node/console && npm sbom --sbom-format cyclonedx --package-lock-only) |
+    jq 'del(.components[] | select(any(.properties[]; .name == "cdx:npm:package:development")))' >"$work/console.json"
 for image in "${programs[@]}"; do
     stem=dist/$image-$version-$platform
     sboms=("$work/source"/**/"${image}_bin.cdx.json")
