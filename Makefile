@@ -37,10 +37,6 @@ help:
 prerequisites:
 	@scripts/prerequisites.sh
 
-.PHONY: bench-prerequisites
-bench-prerequisites:
-	@scripts/prerequisites.sh redis wrk
-
 .PHONY: run
 run: prerequisites console ## Build, and start a cluster of three nodes on this machine; Ctrl-C stops it
 	@[ -e '$(BINARIES)/trilith-node' ] || echo 'Building trilith and trilith-node. The first build takes about 22 minutes on two slow cores.'
@@ -61,7 +57,7 @@ binaries: prerequisites console ## Build all programs into target/debug
 
 .PHONY: optimised
 optimised: prerequisites console
-	@scripts/optimised.sh trilith trilith-node trilith-bench trilith-bench-client
+	@scripts/optimised.sh trilith trilith-node trilith-bench
 
 .PHONY: console
 console: ## Build the web console, if Node.js is installed
@@ -188,73 +184,10 @@ fix: prerequisites ## Format the code and apply clippy's suggestions
 	@cargo clippy --fix --allow-dirty --allow-staged --workspace --test kubernetes
 	@cargo fmt --all
 
+# The arguments select loads, for example: make bench ARGS="--quick put ycsb-"
 .PHONY: bench
-bench: optimised ## Compare Trilith with etcd and Redis; needs Go
-	@bench/etcd.sh >/dev/null
-	@'$(OPTIMISED)/trilith-bench' compare --systems trilith,etcd --page .trilith/compare.md $(ARGS)
-	@'$(OPTIMISED)/trilith-bench' security --against-etcd
-	@$(MAKE) bench-protocols
-	@$(MAKE) bench-tables
-
-# The page names the commit, because the results are only valid for it.
-.PHONY: compare
-compare: bench-prerequisites ## Compare Trilith with etcd, Redis, NATS and ZooKeeper, and write a page; ARGS=--quick is faster
-	@scripts/prerequisites.sh java
-	@$(MAKE) optimised
-	@bench/etcd.sh >/dev/null
-	@bench/nats.sh >/dev/null
-	@bench/zookeeper.sh >/dev/null
-	@'$(OPTIMISED)/trilith-bench' compare --commit "$$(git describe --always --dirty --exclude '*')" $(ARGS)
-
-# Arguments for the protocol benchmark, for example: make bench-protocols PROTOCOLS_ARGS=--quick
-PROTOCOLS_ARGS ?=
-
-.PHONY: bench-protocols
-bench-protocols: bench-prerequisites optimised ## Compare the Redis protocol and REST with a single Redis
-	@'$(OPTIMISED)/trilith-bench' protocols $(PROTOCOLS_ARGS)
-
-# Arguments for the table benchmark, for example:
-#     make bench-tables TABLES_ARGS="--rounds 1 --seconds 1"
-TABLES_ARGS ?=
-
-.PHONY: bench-tables
-bench-tables: optimised ## Measure the cost of watches, indexes and security, and scans
-	@'$(OPTIMISED)/trilith-bench' tables $(TABLES_ARGS)
-	@'$(OPTIMISED)/trilith-bench' indexes
-	@'$(OPTIMISED)/trilith-bench' scans
-	@'$(OPTIMISED)/trilith-bench' security
-
-# The arguments select the number and the length of loads, for example:
-#     make bench-clients ARGS="--rounds 1 --seconds 1"
-.PHONY: bench-clients
-bench-clients: bench-prerequisites optimised ## Compare the clients in all languages with gRPC stubs and Redis clients
-	@scripts/test.sh --prepare redis
-	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' bench/clients/build.sh
-	@'$(OPTIMISED)/trilith-bench' clients $(ARGS)
-
-# The sections of the queue benchmark, for example: make bench-queues SECTIONS=speed ARGS="--rounds 1"
-SECTIONS ?= speed endurance failover
-
-.PHONY: bench-queues
-bench-queues: optimised ## Compare collections and job queues with Valkey, and update their page; the failover needs root
-	@scripts/prerequisites.sh $(if $(filter speed,$(SECTIONS)),node python) $(if $(filter failover,$(SECTIONS)),root ip)
-	@'$(OPTIMISED)/trilith-bench' queues $(SECTIONS) --page .trilith/queues.md $(ARGS)
-
-.PHONY: bench-backups
-bench-backups: optimised ## Measure backups and restores beside cp, and their effect on puts
-	@'$(OPTIMISED)/trilith-bench' backups $(ARGS)
-
-.PHONY: bench-node
-bench-node: optimised ## Measure one node by gRPC, the Redis protocol and REST, for example: make bench-node ARGS=--markdown
-	@'$(OPTIMISED)/trilith-bench' node $(ARGS)
-
-.PHONY: bench-scaling
-bench-scaling: optimised ## Grow a cluster with processor quotas from 3 to 9 nodes under load; needs root
-	@'$(OPTIMISED)/trilith-bench' scaling $(ARGS)
-
-.PHONY: bench-overload
-bench-overload: optimised ## Overload a small cluster tenfold for five minutes, and check that it recovers; needs root
-	@'$(OPTIMISED)/trilith-bench' overload $(ARGS)
+bench: optimised ## Compare Trilith with etcd, Valkey and Kvrocks; needs Go and micromamba
+	@'$(OPTIMISED)/trilith-bench' run $(ARGS)
 
 # Without Docker, the images contain the programs that are built on this machine.
 .PHONY: images

@@ -65,14 +65,10 @@ build "$profiles/generate" trilith trilith-node trilith-bench
 profile=$profiles/$(sha256sum "$optimised/trilith-node" | cut -c 1-16)
 if [ ! -e "$profile" ]; then
     rm -rf "$profiles/raw"
-    # Code that no benchmark runs is optimised for size, so these also cover REST, TLS, JSON, scans,
-    # forwarding and Redis commands.
-    "$optimised/trilith-bench" node --rounds 1
-    "$optimised/trilith-bench" security --rounds 1
-    "$optimised/trilith-bench" indexes --rounds 1
-    "$optimised/trilith-bench" scans --rounds 1 --items 100000
-    "$optimised/trilith-bench" compare --quick --systems trilith --only partitions,ycsb --page "$profiles/compare.md"
-    "$optimised/trilith-bench" queues endurance --pushes 200000 --members 50000 --intervals 2 --interval-seconds 2
+    # Code that no load runs is optimised for size, so all loads run. Some paths need more data.
+    train=("$optimised/trilith-bench" run --systems trilith --quick --seconds 4 --folder "$profiles/bench")
+    "${train[@]}"
+    "${train[@]}" --keys 200000 uncached-get redis-hget redis-zadd
     # One file for each program.
     [ "$(find "$profiles/raw" -type f | wc -l)" -eq 3 ] || fail "a program ended without writing its profile"
     "$profdata" merge --output "$profile.profdata" "$profiles/raw"

@@ -40,7 +40,7 @@ kubernetes  cluster go versitygw kubernetes
 upgrade     cluster go versitygw kubernetes
 torture     root ip nft
 fuzz        nightly
-benchmarks  go etcd'
+benchmarks'
 
 # The timeout of a test process; a suite has six times as long. It only ends hangs.
 timeout=$((1800 + ${E2E_SECONDS:-0}))
@@ -126,7 +126,7 @@ prepare() {
     local need program system=() downloads=()
     for need in $(needs "$@"); do
         case $need in
-            azurite | clients | docker | etcd | grpcurl | kubernetes | libraries | suites | versitygw) downloads+=("$need") ;;
+            azurite | clients | docker | grpcurl | kubernetes | libraries | suites | versitygw) downloads+=("$need") ;;
             *) system+=("$need") ;;
         esac
     done
@@ -136,7 +136,6 @@ prepare() {
             azurite) e2e/clients/prepare.sh azurite >/dev/null ;;
             clients) clients/build.sh ;;
             docker) e2e/docker/engine.sh --prepare ;;
-            etcd) bench/etcd.sh >/dev/null ;;
             kubernetes) e2e/cluster/cluster build ;;
             suites)
                 bench/valkey.sh >/dev/null

@@ -1,170 +1,135 @@
-//! Starts, observes and stops real clusters of each measured system on this machine.
-//!
-//! All have three nodes on loopback (Redis has one) and their data on the same disk. Their settings
-//! are the defaults, except for durability: every acknowledged write is synced.
+//! Starts the servers of a system on loopback. Each child module has the settings of its system.
 
-pub mod delay;
-pub mod etcd;
-pub mod http;
-pub mod nats;
-pub mod noop;
-pub mod process;
-pub mod quotas;
-pub mod redis;
-pub mod servers;
-pub mod trilith;
-pub mod under_test;
-pub mod zookeeper;
+mod etcd;
+mod process;
+mod programs;
+mod redis;
+mod trilith;
+mod usage;
 
-use std::{
-    fs,
-    future::Future,
-    net::TcpListener,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use thiserror::Error;
+use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
+use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-pub use self::redis::RedisServer;
-pub use etcd::EtcdCluster;
-pub use nats::NatsCluster;
-pub use noop::NoopServers;
-pub use process::{Process, Usage};
-pub use servers::{Servers, SingleLeaderCluster};
-pub use trilith::TrilithCluster;
-pub use under_test::UnderTest;
-pub use zookeeper::ZooKeeperCluster;
+use crate::client::{Api, Target, grpc::Security};
+use crate::row::{Row, Setup, System};
+use process::Process;
+pub use process::output;
+pub use programs::Programs;
+pub use usage::Usage;
 
-/// Nodes in a cluster under test.
-pub const NODES: usize = 3;
+const NODES: usize = 3;
+/// The table of Trilith that gets the load.
+const TABLE: &str = "bench";
+/// A cluster that uses fewer cores for one interval is idle.
+const IDLE_CORES: f64 = 0.2;
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
+/// After this time, the run continues although the cluster is busy.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a condition is checked while waiting for it.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Why a cluster could not be started or observed.
-#[derive(Debug, Error)]
-pub enum ClusterError {
-    /// A program was not found.
-    #[error("cannot find {program}: {advice}")]
-    ProgramNotFound {
-        /// The name of the program.
-        program: &'static str,
-        /// How to install it.
-        advice: &'static str,
-    },
-    /// A program could not be started.
-    #[error("cannot start {program}: {source}")]
-    Spawn { program: PathBuf, source: std::io::Error },
-    /// A process exited unexpectedly.
-    #[error("{name} exited ({status}); the end of its log:\n{log}")]
-    Exited {
-        /// The name of the process.
-        name: String,
-        /// The exit status.
-        status: String,
-        /// The end of its log.
-        log: String,
-    },
-    /// A condition was not met in time.
-    #[error("timed out after {waited:?} waiting for {what}")]
-    Timeout {
-        /// The condition.
-        what: String,
-        /// The timeout.
-        waited: Duration,
-    },
-    /// A file or a folder could not be read or written.
-    #[error("{what}: {source}")]
-    Io {
-        /// What failed.
-        what: String,
-        source: std::io::Error,
-    },
-    /// Unexpected output or state of a cluster.
-    #[error("{0}")]
-    Unexpected(String),
-    /// A call to a node failed.
-    #[error(transparent)]
-    Call(#[from] crate::target::TargetError),
+/// Running servers. They are stopped on drop, and their data is removed afterwards.
+pub struct Cluster {
+    /// All nodes.
+    nodes: Target,
+    /// The process of each node.
+    process_ids: Vec<u32>,
+    leader: Leader,
+    _processes: Vec<Process>,
+    _folder: Option<TempDir>,
 }
 
-impl From<tonic::Status> for ClusterError {
-    fn from(status: tonic::Status) -> Self {
-        Self::Call(status.into())
-    }
+/// How the leader is found.
+enum Leader {
+    Unknown,
+    FirstNode,
+    Etcd,
+    Trilith { program: PathBuf, folder: PathBuf },
 }
 
-impl ClusterError {
-    /// Wraps an I/O error with a description of what failed.
-    pub fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
-        |source| Self::Io { what: what.into(), source }
-    }
-}
-
-/// Polls `condition` until it returns a value or `timeout` has passed.
-pub async fn wait_until<T, F: Future<Output = Option<T>>>(
-    what: &str,
-    timeout: Duration,
-    mut condition: impl FnMut() -> F,
-) -> Result<T, ClusterError> {
-    let deadline = Instant::now() + timeout;
-    loop {
-        if let Some(found) = condition().await {
-            return Ok(found);
+impl Cluster {
+    /// Starts a cluster without data in a new folder below `parent`, and waits until it serves.
+    pub async fn start(
+        system: System,
+        row: &Row,
+        programs: &Programs,
+        parent: &Path,
+    ) -> anyhow::Result<Self> {
+        let program = programs.path(system)?;
+        let folder = tempfile::tempdir_in(parent)?;
+        match system {
+            System::Trilith | System::Baseline => trilith::start(program, row, folder).await,
+            System::Etcd => etcd::start(program, row.setup, folder).await,
+            System::Valkey => redis::start(program, redis::VALKEY, NODES, folder).await,
+            System::ValkeyAlone => redis::start(program, redis::VALKEY, 1, folder).await,
+            System::Kvrocks => redis::start(program, redis::KVROCKS, NODES, folder).await,
         }
-        if Instant::now() >= deadline {
-            return Err(ClusterError::Timeout { what: what.to_owned(), waited: timeout });
+    }
+
+    /// A cluster of Trilith that runs already.
+    pub fn existing(row: &Row, endpoints: Vec<String>) -> anyhow::Result<Self> {
+        let is_possible = matches!(row.setup, Setup::Plain | Setup::AnyNode);
+        ensure!(is_possible, "this load needs a cluster of its own: run it without --endpoints");
+        let api = Api::Trilith { protocol: row.protocol, table: TABLE };
+        Ok(Self {
+            nodes: Target { api, endpoints, security: Security::default() },
+            process_ids: Vec::new(),
+            leader: Leader::Unknown,
+            _processes: Vec::new(),
+            _folder: None,
+        })
+    }
+
+    /// The nodes that the clients of this setup use now.
+    pub async fn target(&self, setup: Setup) -> anyhow::Result<Target> {
+        let mut target = self.nodes.clone();
+        if !matches!(setup, Setup::AnyNode | Setup::Partitions(_))
+            && let Some(leader) = self.leader().await?
+        {
+            target.endpoints = vec![target.endpoints.remove(leader)];
         }
-        sleep(POLL_INTERVAL).await;
+        Ok(target)
     }
-}
 
-/// Finds a program: `given`, or else the first that exists of the one beside this program, `built`,
-/// and those on the `PATH`.
-pub fn find_program(
-    program: &'static str,
-    given: Option<PathBuf>,
-    built: Option<PathBuf>,
-    advice: &'static str,
-) -> Result<PathBuf, ClusterError> {
-    let missing = || ClusterError::ProgramNotFound { program, advice };
-    if let Some(given) = given {
-        return if given.is_file() { Ok(given) } else { Err(missing()) };
+    /// The followers, and a function that kills the leader.
+    pub async fn prepare_failover(&self) -> anyhow::Result<(Target, impl FnOnce() -> anyhow::Result<()>)> {
+        let leader = self.leader().await?.context("the leader is unknown")?;
+        let process_id = self.process_ids[leader];
+        let mut followers = self.nodes.clone();
+        followers.endpoints.remove(leader);
+        Ok((followers, move || process::send_signal(process_id, Signal::KILL)))
     }
-    let sibling = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.join(program)));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let on_path = std::env::split_paths(&path).map(|folder| folder.join(program));
-    sibling.into_iter().chain(built).chain(on_path).find(|path| path.is_file()).ok_or_else(missing)
-}
 
-/// The folder of the programs that the scripts in `bench/` build or download.
-pub fn tools_folder() -> Option<PathBuf> {
-    let path_from = |name: &str| std::env::var_os(name).map(PathBuf::from);
-    path_from("TRILITH_TOOLS").or_else(|| {
-        let cache = path_from("XDG_CACHE_HOME").or_else(|| Some(path_from("HOME")?.join(".cache")))?;
-        Some(cache.join("trilith").join("tools"))
-    })
-}
+    /// None for an existing cluster.
+    pub fn usage(&self) -> anyhow::Result<Option<Usage>> {
+        (!self.process_ids.is_empty()).then(|| Usage::of(&self.process_ids)).transpose()
+    }
 
-/// Finds free loopback ports. All are bound at the same time, so no port is returned twice.
-pub fn free_ports(count: usize) -> Result<Vec<u16>, ClusterError> {
-    let cannot = || ClusterError::io("cannot find a free port");
-    let listeners = (0..count)
-        .map(|_| TcpListener::bind(("127.0.0.1", 0)))
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(cannot())?;
-    listeners
-        .iter()
-        .map(|listener| listener.local_addr().map(|address| address.port()))
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(cannot())
-}
+    /// Waits for background work such as compactions, which would slow down the next system.
+    pub async fn wait_until_idle(&self) -> anyhow::Result<()> {
+        let deadline = Instant::now() + IDLE_TIMEOUT;
+        while let Some(before) = self.usage()? {
+            sleep(IDLE_INTERVAL).await;
+            let cpu_seconds = Usage::of(&self.process_ids)?.cpu_seconds - before.cpu_seconds;
+            if cpu_seconds < IDLE_CORES * IDLE_INTERVAL.as_secs_f64() || Instant::now() > deadline {
+                break;
+            }
+        }
+        Ok(())
+    }
 
-/// Creates a folder for a cluster's data below `work`. It is removed on drop.
-pub fn fresh_folder(work: &Path, name: &str) -> Result<tempfile::TempDir, ClusterError> {
-    let cannot = || ClusterError::io(format!("cannot create a folder in {}", work.display()));
-    fs::create_dir_all(work).map_err(cannot())?;
-    tempfile::Builder::new().prefix(name).tempdir_in(work).map_err(cannot())
+    /// The index of the leader among the nodes.
+    async fn leader(&self) -> anyhow::Result<Option<usize>> {
+        Ok(match &self.leader {
+            Leader::Unknown => None,
+            Leader::FirstNode => Some(0),
+            Leader::Etcd => Some(process::retry(&mut [], async || etcd::leader(&self.nodes).await).await?),
+            Leader::Trilith { program, folder } => {
+                Some(process::retry(&mut [], async || trilith::leader(program, folder)).await?)
+            }
+        })
+    }
 }

@@ -1,47 +1,70 @@
-//! `trilith-bench`: a load generator, and comparisons of Trilith with other systems.
+//! `trilith-bench` measures Trilith beside etcd, Valkey and Kvrocks, with one load generator.
+//!
+//! ```text
+//! table ──► runner ──► cluster   starts the servers of a system
+//!             │   └──► load      sends the operations of a workload through clients
+//!             ▼
+//!           report
+//! ```
+//!
+//! Start reading in [`table`], which has a row for each load, and then in [`runner`].
+//! `docs/internals/benchmarks/README.md` describes the method.
 
-mod commands;
+#![expect(clippy::print_stdout, reason = "the results are the output of this program")]
 
-use std::process::ExitCode;
+mod client;
+mod cluster;
+mod delay;
+mod load;
+mod options;
+mod report;
+mod results;
+mod row;
+mod runner;
+mod table;
+mod workload;
 
-use anyhow::Context as _;
+/// The client generated from `proto/etcd_rpc.proto`, a part of etcd's API.
+#[expect(clippy::pedantic, reason = "generated code")]
+mod etcd_rpc {
+    include!("generated/etcdserverpb.rs");
+}
+
+use anyhow::bail;
 use clap::Parser as _;
+use tokio::signal::unix::{SignalKind, signal};
 
-use commands::Command;
-
-/// Benchmark Trilith and compare it with other systems.
-#[derive(Debug, clap::Parser)]
-#[command(name = "trilith-bench", version, arg_required_else_help = true)]
-struct Arguments {
-    #[command(subcommand)]
-    command: Command,
+/// Measure Trilith, and compare it with other systems.
+#[derive(clap::Parser)]
+#[command(name = "trilith-bench", version)]
+enum Command {
+    /// Run loads, and write a report.
+    Run(Box<options::Options>),
+    /// List the loads.
+    List,
+    /// Delay TCP connections. The end-to-end tests use this as the network between zones.
+    #[command(hide = true)]
+    Delay(delay::Proxy),
 }
 
-/// Single-threaded on purpose: the generator shares the machine with the measured servers, and
-/// tasks that wake each other on one thread cost the least CPU time.
+fn main() -> anyhow::Result<()> {
+    match Command::parse() {
+        Command::Run(options) => run(&options)?,
+        Command::List => println!("{}", report::loads(table::ROWS)),
+        Command::Delay(proxy) => proxy.run()?,
+    }
+    Ok(())
+}
+
+/// The generator shares the machine with the servers, and one thread takes the least time from them.
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    // Always return normally: dropping the clusters stops their processes and removes their data.
-    let outcome = tokio::select! {
-        outcome = arguments.command.run() => outcome,
-        interrupted = interrupted() => interrupted,
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("trilith-bench: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-async fn interrupted() -> anyhow::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
+async fn run(options: &options::Options) -> anyhow::Result<()> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    // A signal drops the clusters, which stops their processes and removes their data.
     tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminate.recv() => {}
+        outcome = runner::run(options) => outcome,
+        _ = interrupt.recv() => bail!("the run was interrupted"),
+        _ = terminate.recv() => bail!("the run was terminated"),
     }
-    anyhow::bail!("interrupted; all started processes were stopped")
 }

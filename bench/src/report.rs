@@ -1,89 +1,150 @@
-//! Reports: metrics with medians and ratios, and the machine that they were measured on. They are
-//! formatted as text, Markdown or JSON.
+//! Writes the results as Markdown, with a chart.
 
-pub mod machine;
-pub mod metric;
-pub mod plot;
-pub mod table;
+mod chart;
+mod environment;
+mod text;
 
-use serde::{Deserialize, Serialize};
+use std::fs;
+use std::path::{Path, PathBuf};
 
-pub use machine::Machine;
-pub use metric::{Goal, Metric, Unit};
+use anyhow::Context as _;
 
-/// The result of a comparison.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+use crate::options::Options;
+use crate::results::{RowResult, Series, Spread};
+use crate::row::{Concurrency, Row, Setup};
+use text::{integer, number, table};
+
+/// A measurement is disturbed if other programs used more than this part of the machine.
+const MAX_OTHER_CPU_PERCENT: f64 = 10.0;
+
+const INTRODUCTION: &str = "\
+`make bench` generates this page. [The method](README.md) has the settings of each system.
+Figures are medians, with the lowest and the highest round in parentheses. A ratio is Trilith
+divided by the system of its line.";
+
+const THROUGHPUT_LEGEND: &str = "\
+**Bold** ratios are those in which Trilith is slower. CPU is the time of all servers for one
+operation. Memory is the resident size of all servers.";
+
+const FAILOVER_LEGEND: &str =
+    "The gap lasts from the kill of the leader until a write succeeds. Lower is better.";
+
 pub struct Report {
-    /// The name of the baseline that Trilith is compared with.
-    pub baseline: String,
-    /// The machine and the programs.
-    pub machine: Machine,
-    pub metrics: Vec<Metric>,
-    /// How the metrics were measured.
-    pub notes: Vec<String>,
-    /// The errors of measurements that failed.
-    pub failures: Vec<String>,
+    environment: String,
+    pub results: Vec<RowResult>,
 }
 
 impl Report {
-    /// Formats the report for a terminal.
-    pub fn text(&self) -> String {
-        let mut lines = vec![self.machine.to_string(), String::new()];
-        lines.extend(table::aligned(&self.cells()));
-        lines.push(String::new());
-        lines.extend(self.notes.iter().map(|note| format!("- {note}")));
-        lines.extend(self.failures.iter().map(|failure| format!("NOT MEASURED: {failure}")));
-        lines.join("\n") + "\n"
+    pub fn new(options: &Options, versions: &[String]) -> anyhow::Result<Self> {
+        Ok(Self { environment: environment::describe(options, versions)?, results: Vec::new() })
     }
 
-    /// Formats the report as Markdown, for `docs/internals/benchmarks/`.
-    pub fn markdown(&self) -> String {
-        let mut lines = vec![format!("# Trilith compared with {}", self.baseline), String::new()];
-        lines.extend(self.machine.to_string().lines().map(|line| format!("- {line}")));
-        lines.push(String::new());
-        lines.extend(table::markdown(&self.cells()));
-        lines.push(String::new());
-        lines.extend(self.notes.iter().map(|note| format!("- {note}")));
-        lines.extend(self.failures.iter().map(|failure| format!("- **Not measured:** {failure}")));
-        lines.join("\n") + "\n"
-    }
-
-    fn cells(&self) -> Vec<Vec<String>> {
-        let baseline = &self.baseline;
-        let latencies = format!("p50/p99 {baseline}");
-        let header = ["measurement", "Trilith", baseline, "ratio", "p50/p99 Trilith", &latencies];
-        let mut rows = vec![header.map(str::to_owned).to_vec()];
-        rows.extend(self.metrics.iter().map(Metric::cells));
-        if self.metrics.iter().any(|figure| figure.goal.is_some()) {
-            let goals =
-                std::iter::once("goal".to_owned()).chain(self.metrics.iter().map(Metric::goal_result));
-            rows.iter_mut().zip(goals).for_each(|(row, goal)| row.insert(4, goal));
+    /// Returns the path of the Markdown file.
+    pub fn write(&self, folder: &Path) -> anyhow::Result<PathBuf> {
+        let write = |name: &str, text: String| {
+            let path = folder.join(name);
+            fs::write(&path, text + "\n").with_context(|| format!("cannot write {}", path.display()))?;
+            anyhow::Ok(path)
+        };
+        let mut blocks = vec![format!("# Benchmark results\n\n{INTRODUCTION}"), self.environment.clone()];
+        if let Some(chart) = chart::draw(&self.results) {
+            write("results.svg", chart)?;
+            blocks.push("![Operations per second of Trilith and other systems](results.svg)".to_owned());
         }
-        rows
+        blocks.push(self.summary());
+        blocks.push(format!("## Loads\n\n{}", loads(self.results.iter().map(|result| &result.row))));
+        write("results.md", blocks.join("\n\n"))
+    }
+
+    /// The failures, the warnings and the tables.
+    pub fn summary(&self) -> String {
+        let mut throughput = Vec::new();
+        let mut failover = Vec::new();
+        for (result, series) in self.series() {
+            match result.row.setup {
+                Setup::Failover => failover.push(comparison(result, series, |ratio| ratio > 1.0)),
+                _ => throughput
+                    .push([comparison(result, series, |ratio| ratio < 1.0), details(series)].concat()),
+            }
+        }
+        let mut blocks = self.failures();
+        blocks.extend(self.disturbance());
+        if !throughput.is_empty() {
+            let figures = ["operations/s", "ratio", "p50 ms", "p99 ms", "CPU µs", "memory MiB"];
+            let table = table(&["load", "system"], &figures, throughput);
+            blocks.push(format!("## Throughput\n\n{THROUGHPUT_LEGEND}\n\n{table}"));
+        }
+        if !failover.is_empty() {
+            let table = table(&["load", "system"], &["gap ms", "ratio"], failover);
+            blocks.push(format!("## Failover\n\n{FAILOVER_LEGEND}\n\n{table}"));
+        }
+        blocks.join("\n\n")
+    }
+
+    pub fn failures(&self) -> Vec<String> {
+        let failures = self.series().filter_map(|(result, series)| {
+            let first_line = series.outcome.as_ref().err()?.lines().next().unwrap_or_default();
+            Some(format!("**{} failed on {}:** {first_line}", result.row.name, series.system))
+        });
+        failures.collect()
+    }
+
+    fn disturbance(&self) -> Option<String> {
+        let max_cores = environment::cores() as f64 * MAX_OTHER_CPU_PERCENT / 100.0;
+        let costs = || self.series().flat_map(|(_, series)| series.costs());
+        let disturbed = costs().filter(|cost| cost.other_cores > max_cores).count();
+        let all = costs().count();
+        (disturbed > 0).then(|| {
+            format!(
+                "**Other programs used more than {MAX_OTHER_CPU_PERCENT} % of the machine \
+                 in {disturbed} of {all} measurements.**"
+            )
+        })
+    }
+
+    fn series(&self) -> impl Iterator<Item = (&RowResult, &Series)> {
+        self.results.iter().flat_map(|result| result.series.iter().map(move |series| (result, series)))
     }
 }
 
-/// The median. `None` without values.
-pub fn median(values: &[f64]) -> Option<f64> {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let upper = *sorted.get(sorted.len() / 2)?;
-    if sorted.len() % 2 == 1 {
-        return Some(upper);
-    }
-    let lower = *sorted.get((sorted.len() / 2).checked_sub(1)?)?;
-    Some(f64::midpoint(lower, upper))
+/// The definitions of the loads, as a table.
+pub fn loads<'a>(rows: impl IntoIterator<Item = &'a Row>) -> String {
+    let lines = rows.into_iter().map(|row| {
+        let clients = match row.concurrency {
+            Concurrency { clients, pipeline: 1 } => clients.to_string(),
+            Concurrency { clients, pipeline } => format!("{clients}, pipelines of {pipeline}"),
+        };
+        vec![
+            row.name.to_owned(),
+            row.workload.description.to_owned(),
+            row.protocol.to_string(),
+            row.setup.to_string(),
+            integer(row.data.keys),
+            if row.workload.has_values() { integer(row.data.value_bytes as u64) } else { String::new() },
+            clients,
+        ]
+    });
+    table(&["load", "workload", "protocol", "setup"], &["keys", "value bytes", "clients"], lines.collect())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn comparison(result: &RowResult, series: &Series, is_loss: fn(f64) -> bool) -> Vec<String> {
+    let value = match series.value() {
+        Some(Spread { min, median, max }) => format!("{} ({}–{})", number(median), number(min), number(max)),
+        None => "**failed**".to_owned(),
+    };
+    let ratio = result.ratio(series).map(|Spread { min, median, max }| {
+        let emphasis = if is_loss(median) { "**" } else { "" };
+        format!("{emphasis}{median:.2}{emphasis} ({min:.2}–{max:.2})")
+    });
+    vec![result.row.name.to_owned(), series.system.to_string(), value, ratio.unwrap_or_default()]
+}
 
-    #[test]
-    fn the_median_of_an_even_count_is_the_mean_of_the_middle_two() {
-        assert_eq!(median(&[]), None);
-        assert_eq!(median(&[3.0]), Some(3.0));
-        assert_eq!(median(&[9.0, 1.0, 2.0]), Some(2.0));
-        assert_eq!(median(&[4.0, 1.0, 2.0, 9.0]), Some(3.0));
-    }
+fn details(series: &Series) -> Vec<String> {
+    let spreads = [
+        Spread::of(series.samples().map(|sample| sample.p50_ms)),
+        Spread::of(series.samples().map(|sample| sample.p99_ms)),
+        Spread::of(series.costs().map(|cost| cost.cpu_us)),
+        Spread::of(series.costs().map(|cost| cost.memory_mib)),
+    ];
+    spreads.map(|spread| spread.map(|spread| number(spread.median)).unwrap_or_default()).to_vec()
 }

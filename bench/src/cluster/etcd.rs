@@ -1,167 +1,116 @@
-//! Three etcd nodes.
+//! Three members of etcd. By default, a majority syncs each write.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 
+use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
+use tempfile::TempDir;
 use trilith_client::Tls;
 
-use super::{
-    ClusterError, NODES, Process, Servers, SingleLeaderCluster,
-    delay::DelayProxy,
-    find_program, free_ports,
-    http::{self, metric},
-    tools_folder, wait_until,
+use super::process::{Process, free_port_offset, retry};
+use super::{Cluster, Leader, NODES};
+use crate::client::grpc::{self, Security};
+use crate::client::{Api, Target};
+use crate::etcd_rpc::{
+    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, StatusRequest,
+    auth_client::AuthClient, maintenance_client::MaintenanceClient,
 };
-use crate::target::{EtcdAccess, etcd::member_status};
+use crate::row::Setup;
 
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+const CLIENT_PORTS: [u16; NODES] = [0, 1, 2];
+const PEER_PORTS: [u16; NODES] = [3, 4, 5];
+/// etcd keeps old revisions, and large values could fill the default of 2 GiB.
+const QUOTA_BYTES: u64 = 8 << 30;
 
-/// A running etcd cluster with the defaults of its version.
-#[derive(Debug)]
-pub struct EtcdCluster {
-    servers: Servers,
-    /// What its clients need.
-    pub access: EtcdAccess,
-    _proxies: Vec<DelayProxy>,
+const TLS_FLAGS: [&str; 7] = [
+    "--cert-file=tls.crt",
+    "--key-file=tls.key",
+    "--peer-cert-file=tls.crt",
+    "--peer-key-file=tls.key",
+    "--peer-trusted-ca-file=tls.crt",
+    // Without a port for HTTP, gRPC over TLS passes through Go's HTTP server, which etcd advises against.
+    "--listen-client-http-urls=http://127.0.0.1:0",
+    // A token must not expire while another system is measured.
+    "--auth-token-ttl=86400",
+];
+
+pub async fn start(program: &Path, setup: Setup, folder: TempDir) -> anyhow::Result<Cluster> {
+    let has_tls = setup == Setup::Tls;
+    let tls = has_tls.then(|| create_certificate(folder.path())).transpose()?;
+    let scheme = if has_tls { "https" } else { "http" };
+    let offset = free_port_offset(&[CLIENT_PORTS, PEER_PORTS].concat())?;
+    let address = |port: u16| format!("127.0.0.1:{}", port + offset);
+    let url = |port: u16| format!("{scheme}://{}", address(port));
+    let members = PEER_PORTS.map(|peer| format!("member-{peer}={}", url(peer))).join(",");
+
+    let mut processes = Vec::new();
+    for (client, peer) in CLIENT_PORTS.into_iter().zip(PEER_PORTS) {
+        let mut command = Command::new(program);
+        command.current_dir(&folder).args([
+            format!("--name=member-{peer}"),
+            format!("--data-dir=member-{peer}"),
+            format!("--listen-client-urls={}", url(client)),
+            format!("--advertise-client-urls={}", url(client)),
+            format!("--listen-peer-urls={}", url(peer)),
+            format!("--initial-advertise-peer-urls={}", url(peer)),
+            format!("--initial-cluster={members}"),
+            format!("--quota-backend-bytes={QUOTA_BYTES}"),
+        ]);
+        if has_tls {
+            command.args(TLS_FLAGS);
+        }
+        let log = folder.path().join(format!("member-{peer}.log"));
+        processes.push(Process::start(&mut command, &log, Signal::KILL)?);
+    }
+
+    let endpoints = CLIENT_PORTS.map(address).to_vec();
+    let mut nodes = Target { api: Api::Etcd, endpoints, security: Security { tls, header: None } };
+    let leader = retry(&mut processes, async || leader(&nodes).await).await?;
+    if has_tls {
+        let token = require_user(grpc::channel(&nodes.endpoints[leader], &nodes.security)?).await?;
+        nodes.security.header = Some(("token", token.parse()?));
+    }
+    Ok(Cluster {
+        nodes,
+        process_ids: processes.iter().map(Process::id).collect(),
+        leader: Leader::Etcd,
+        _processes: processes,
+        _folder: Some(folder),
+    })
 }
 
-impl EtcdCluster {
-    /// Finds the program: `given`, the one that `bench/etcd.sh` built, or the one on the `PATH`.
-    pub fn program(given: Option<PathBuf>) -> Result<PathBuf, ClusterError> {
-        let built = tools_folder().map(|tools| tools.join("etcd"));
-        find_program("etcd", given, built, "build it with bench/etcd.sh, or pass its path with --etcd")
-    }
-
-    /// Starts three members on free loopback ports, with their data under `folder`, and waits until
-    /// each of them knows a leader.
-    ///
-    /// With `certificates`, a folder with `ca.crt`, `tls.crt` and `tls.key`, the cluster requires TLS
-    /// and a user. `round_trip` is added between the members.
-    pub async fn start(
-        program: &Path,
-        folder: &Path,
-        certificates: Option<&Path>,
-        round_trip: Option<Duration>,
-    ) -> Result<Self, ClusterError> {
-        let mut client_ports = free_ports(2 * NODES)?;
-        let peer_ports = client_ports.split_off(NODES);
-        let scheme = if certificates.is_some() { "https" } else { "http" };
-        let security_flags = certificates.map(security_flags).unwrap_or_default();
-        let proxies = peer_ports.iter().filter_map(|port| Some(DelayProxy::start(*port, round_trip?)));
-        let proxies: Vec<DelayProxy> = proxies.collect::<Result<_, _>>()?;
-        let advertised = |number: usize, port: u16| {
-            format!("{scheme}://127.0.0.1:{}", proxies.get(number).map_or(port, |proxy| proxy.address.port()))
-        };
-        let initial: Vec<String> = peer_ports
-            .iter()
-            .enumerate()
-            .map(|(number, port)| format!("etcd-{number}={}", advertised(number, *port)))
-            .collect();
-        let initial = initial.join(",");
-        let mut members = Vec::with_capacity(NODES);
-        for (number, (client, peer)) in client_ports.iter().zip(&peer_ports).enumerate() {
-            let name = format!("etcd-{number}");
-            let data = folder.join(&name);
-            fs::create_dir_all(&data)
-                .map_err(ClusterError::io(format!("cannot create {}", data.display())))?;
-            let client = format!("{scheme}://127.0.0.1:{client}");
-            let (advertised, peer) = (advertised(number, *peer), format!("{scheme}://127.0.0.1:{peer}"));
-            let data = data.to_string_lossy().into_owned();
-            // All other flags keep etcd's defaults. The storage quota does not: etcd keeps old
-            // revisions, and large values would fill the default of 2 GiB within one run.
-            let quota = (8_u64 << 30).to_string();
-            let flags = [
-                ("--name", &name),
-                ("--data-dir", &data),
-                ("--listen-client-urls", &client),
-                ("--advertise-client-urls", &client),
-                ("--listen-peer-urls", &peer),
-                ("--initial-advertise-peer-urls", &advertised),
-                ("--initial-cluster", &initial),
-                ("--quota-backend-bytes", &quota),
-            ];
-            let arguments = flags.iter().flat_map(|(flag, value)| [*flag, value.as_str()]);
-            let arguments = arguments.chain(security_flags.iter().map(String::as_str));
-            members.push(Process::start(
-                &name,
-                program,
-                arguments,
-                folder.join(format!("{name}.log")),
-                false,
-            )?);
+/// Fails unless all members know a leader.
+pub async fn leader(nodes: &Target) -> anyhow::Result<usize> {
+    let mut leader = None;
+    for (index, endpoint) in nodes.endpoints.iter().enumerate() {
+        let mut member = MaintenanceClient::new(grpc::channel(endpoint, &nodes.security)?);
+        let status = member.status(StatusRequest {}).await?.into_inner();
+        ensure!(status.leader != 0, "a member of etcd knows no leader");
+        if status.header.is_some_and(|header| header.member_id == status.leader) {
+            leader = Some(index);
         }
-        let access = EtcdAccess::anonymous(certificates.map(|folder| Tls::Ca(folder.join("ca.crt"))));
-        let mut cluster =
-            Self { servers: Servers { processes: members, ports: client_ports }, access, _proxies: proxies };
-        cluster.wait_for_leader().await?;
-        if certificates.is_some() {
-            cluster.access = cluster.access.require_user(&cluster.servers.first_endpoint()).await?;
-        }
-        Ok(cluster)
     }
-
-    async fn wait_for_leader(&mut self) -> Result<(), ClusterError> {
-        let endpoints = self.servers.endpoints();
-        for (process, endpoint) in self.servers.processes.iter_mut().zip(endpoints) {
-            let serves = || async {
-                let status = member_status(&endpoint, &self.access).await.ok()?;
-                status.knows_leader.then_some(())
-            };
-            let waited = wait_until("etcd to elect a leader", START_TIMEOUT, serves).await;
-            process.check()?;
-            waited?;
-        }
-        Ok(())
-    }
+    leader.context("no member of etcd is the leader")
 }
 
-/// The flags of a cluster that requires TLS.
-fn security_flags(certificates: &Path) -> Vec<String> {
-    vec![
-        format!("--cert-file={}", certificates.join("tls.crt").display()),
-        format!("--key-file={}", certificates.join("tls.key").display()),
-        "--peer-auto-tls".to_owned(),
-        // Without a separate port for HTTP, gRPC over TLS passes through Go's HTTP server, which etcd
-        // advises against.
-        "--listen-client-http-urls=http://127.0.0.1:0".to_owned(),
-        // A token must not expire while the other system is measured.
-        "--auth-token-ttl=86400".to_owned(),
-    ]
+/// Writes a self-signed certificate, and returns how clients trust it.
+fn create_certificate(folder: &Path) -> anyhow::Result<Tls> {
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    fs::write(folder.join("tls.crt"), issued.cert.pem())?;
+    fs::write(folder.join("tls.key"), issued.signing_key.serialize_pem())?;
+    Ok(Tls::Ca(folder.join("tls.crt")))
 }
 
-impl SingleLeaderCluster for EtcdCluster {
-    fn servers(&self) -> &Servers {
-        &self.servers
-    }
-
-    fn servers_mut(&mut self) -> &mut Servers {
-        &mut self.servers
-    }
-
-    async fn version(&self) -> Result<String, ClusterError> {
-        Ok(member_status(&self.servers.first_endpoint(), &self.access).await?.version)
-    }
-
-    async fn leader(&self) -> Result<usize, ClusterError> {
-        for (number, endpoint) in self.servers.endpoints().iter().enumerate() {
-            if member_status(endpoint, &self.access).await?.is_leader {
-                return Ok(number);
-            }
-        }
-        Err(ClusterError::Unexpected("no etcd member reports itself as the leader".to_owned()))
-    }
-
-    async fn log_syncs(&self) -> Result<Option<f64>, ClusterError> {
-        let mut sum = 0.0;
-        for endpoint in self.servers.endpoints() {
-            let page = http::get(&endpoint, "/metrics").await?.body;
-            let name = "etcd_disk_wal_fsync_duration_seconds_count";
-            sum += metric(&page, name, &[])
-                .ok_or_else(|| ClusterError::Unexpected(format!("{endpoint} has no metric {name}")))?;
-        }
-        Ok(Some(sum))
-    }
+/// Enables authentication, and returns the token of a user with all rights.
+async fn require_user(channel: grpc::Channel) -> anyhow::Result<String> {
+    let mut auth = AuthClient::new(channel);
+    // Authentication needs this user. The role of the same name always exists.
+    let name = "root".to_owned();
+    let password = trilith_client::secret::generate();
+    auth.user_add(AuthUserAddRequest { name: name.clone(), password: password.clone() }).await?;
+    auth.user_grant_role(AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() }).await?;
+    auth.auth_enable(AuthEnableRequest {}).await?;
+    Ok(auth.authenticate(AuthenticateRequest { name, password }).await?.into_inner().token)
 }
