@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::programs::run_blocking;
 
 /// The smallest size that can be allocated.
-const PAGE_BYTES: u64 = 4_096;
+const DISK_BLOCK_BYTES: u64 = 4_096;
 /// The file that takes the space.
 const BALLAST: &str = "ballast";
 
@@ -55,7 +55,7 @@ pub fn fill(folder: &Path, free_bytes: u64) -> anyhow::Result<()> {
     let mut size = ballast.metadata()?.len().saturating_sub(free_bytes.saturating_sub(free()?));
     ballast.set_len(size)?;
     let mut piece = excess()?;
-    while piece >= PAGE_BYTES {
+    while piece >= DISK_BLOCK_BYTES {
         match fallocate(&ballast, FallocateFlags::empty(), size, piece) {
             Ok(()) => {
                 size += piece;

@@ -191,7 +191,7 @@ impl Writer {
 }
 
 fn head_key(ledger: usize) -> String {
-    format!("{{ledger-{ledger}}}-page")
+    format!("{{ledger-{ledger}}}-head")
 }
 
 fn account_key(ledger: usize, account: usize) -> String {

@@ -1,4 +1,4 @@
-//! Collections and their pages in [`Item`] messages.
+//! Collections and their tree nodes in [`Item`] messages.
 
 use bytes::Bytes;
 
@@ -34,17 +34,18 @@ impl Item {
         }
     }
 
-    /// A page of the collection under a key, as it is in the data file of a backup.
-    pub fn backup_page(key: Bytes, number: u64, content: Bytes) -> Self {
+    /// A tree node of the collection under a key, as it is in the data file of a backup.
+    pub fn backup_tree_node(key: Bytes, number: u64, content: Bytes) -> Self {
         Self { key, value: content, size: number, ..Self::default() }
     }
 
-    /// In the data file of a backup: the number of the page. None: this is an item.
-    pub fn backup_page_number(&self) -> Option<u64> {
+    /// In the data file of a backup: the number of the tree node. None: this is an item.
+    pub fn backup_tree_node_number(&self) -> Option<u64> {
         (self.size > 0).then_some(self.size)
     }
 
-    /// The order of the items and pages in a bucket of a backup: the key and the page number, 0 for an item.
+    /// The order of the items and tree nodes in a bucket of a backup: the key and the tree node number, 0 for
+    /// an item.
     pub fn backup_position(&self) -> (&[u8], u64) {
         (&self.key, self.size)
     }

@@ -274,7 +274,7 @@ impl Read {
             for bucket in reader.buckets() {
                 let mut blocks = reader.read(bucket, None);
                 while let Some(items) = blocks.next().await? {
-                    let items = items.into_iter().filter(|item| item.backup_page_number().is_none());
+                    let items = items.into_iter().filter(|item| item.backup_tree_node_number().is_none());
                     let items = items.filter(|item| item.key.starts_with(&prefix));
                     for item in items.filter_map(|item| exported(item, file.clock_ms)) {
                         if item.content.is_collection() {

@@ -9,8 +9,8 @@ use trilith_client::ContentKind;
 
 use super::FileItem;
 
-/// A part has at most this many elements. Each can change pages of its own, and the data that a command writes is
-/// limited.
+/// A part has at most this many elements. Each can change tree nodes of its own, and the data that a command
+/// writes is limited.
 const MAX_PART_ELEMENTS: usize = 1000;
 /// A part has at most this size, unless it has only one element.
 const MAX_PART_BYTES: usize = 512 << 10;

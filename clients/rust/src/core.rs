@@ -101,8 +101,8 @@ impl Core {
             return;
         };
         let fetch = async {
-            let mut pages = admin_client(channel).map(MapRequest { watch: false }).await?.into_inner();
-            pages.message().await
+            let mut maps = admin_client(channel).map(MapRequest { watch: false }).await?.into_inner();
+            maps.message().await
         };
         // If this fails, the call continues with the current map.
         if let Ok(Ok(Some(map))) = tokio::time::timeout(REFRESH_TIMEOUT, fetch).await {

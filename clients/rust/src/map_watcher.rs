@@ -57,8 +57,8 @@ async fn watch_node(core: &Weak<Core>, address: &Address) -> Result<(), String> 
         None => return Ok(()),
     };
     let opened = admin_client(channel).map(MapRequest { watch: true }).await;
-    let mut pages = opened.map_err(|status| record_failure(core, address, &status))?.into_inner();
-    while let Some(map) = pages.message().await.map_err(|status| record_failure(core, address, &status))? {
+    let mut maps = opened.map_err(|status| record_failure(core, address, &status))?.into_inner();
+    while let Some(map) = maps.message().await.map_err(|status| record_failure(core, address, &status))? {
         match core.upgrade() {
             Some(core) => core.learn_map(&map),
             None => break,

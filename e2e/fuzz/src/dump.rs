@@ -23,7 +23,9 @@ pub fn run(value: &[u8]) {
     let before = store.items.clone();
     match restore(store, "k", payload) {
         Ok(_) => {}
-        Err(commands::Error::Rejected(_)) => return assert!(store.items == before && store.pages.is_empty()),
+        Err(commands::Error::Rejected(_)) => {
+            return assert!(store.items == before && store.tree_nodes.is_empty());
+        }
         // A real store rolls back.
         Err(_) => return,
     }

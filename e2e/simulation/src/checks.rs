@@ -154,7 +154,7 @@ impl Checks {
                     );
                 }
                 Entry::Vacant(entry) => {
-                    check_pages(&here)
+                    check_tree_nodes(&here)
                         .with_context(|| format!("partition {} on {}", group.group, site.name))?;
                     entry.insert((here, site.name.clone()));
                 }
@@ -276,20 +276,22 @@ fn contents(group: &Group, state: &dyn StateView) -> anyhow::Result<Contents> {
     Ok(contents)
 }
 
-/// Checks that each page belongs to a collection.
-fn check_pages(contents: &Contents) -> anyhow::Result<()> {
-    for page in contents.keys() {
-        let Some(((table, bucket, _), (key, number))) = keys::split(page).zip(keys::parse_page(page)) else {
+/// Checks that each tree node belongs to a collection.
+fn check_tree_nodes(contents: &Contents) -> anyhow::Result<()> {
+    for record in contents.keys() {
+        let Some(((table, bucket, _), (key, number))) =
+            keys::split(record).zip(keys::parse_tree_node(record))
+        else {
             continue;
         };
         let item = [bucket, SHARED_BUCKET]
             .into_iter()
             .find_map(|place| contents.get(&keys::item(table, place, key)[..]));
         let item = item.map(|item| StoredItem::decode(Bytes::copy_from_slice(item))).transpose()?;
-        let count = item.as_ref().map_or(0, StoredItem::page_count);
+        let count = item.as_ref().map_or(0, StoredItem::tree_node_count);
         ensure!(
             number <= count,
-            "page {number} of {} is orphaned: the key has {count} pages",
+            "tree node {number} of {} is orphaned: the key has {count} tree nodes",
             key.escape_ascii()
         );
     }

@@ -187,8 +187,8 @@ impl Clients {
         }
         self.trace.say(format_args!("clients have ended: {:?}, {errors} errors", history.counts()));
         let table = client.table(HISTORY_TABLE).with_deadline(RECOVERY_TIMEOUT);
-        let pages = ledgers.finish(&table).await?;
-        self.trace.say(format_args!("{pages} transactions are serializable"));
+        let transactions = ledgers.finish(&table).await?;
+        self.trace.say(format_args!("{transactions} transactions are serializable"));
         check_keys(&table, &history).await?;
         if has_redis {
             queue.check().await?;

@@ -9,7 +9,7 @@ use e2e::kubernetes::{Stage, samples};
 use e2e::until::until_every;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Less than a node needs without any data, but enough for the container runtime. The pages of the program
+/// Less than a node needs without any data, but enough for the container runtime. The memory pages of the program
 /// need not count, because the runtime may have cached them.
 const TOO_LITTLE: &str = "12Mi";
 

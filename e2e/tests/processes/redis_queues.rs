@@ -14,7 +14,7 @@ use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-/// Jobs have this size, so that the list has pages, and the responses are larger than those of other writes.
+/// Jobs have this size, so that the list has tree nodes, and the responses are larger than those of other writes.
 const JOB_BYTES: usize = 1_500;
 const JOBS: u64 = 300;
 const FAULTS: [&str; 3] = ["kill", "pause", "stop"];

@@ -9568,8 +9568,8 @@ pub struct BackupTable {
     #[prost(message, repeated, tag = "2")]
     pub files: ::prost::alloc::vec::Vec<BackupFile>,
 }
-/// A file with the items of a run of buckets. The value of a collection is the stored one. Its pages follow it
-/// in ascending order, each as an Item with the same key, the content in `value` and the page number in `size`.
+/// A file with the items of a run of buckets. The value of a collection is the stored one. Its tree nodes follow it
+/// in ascending order, each as an Item with the same key, the content in `value` and the tree node number in `size`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupFile {
     /// Relative to the folder of the cluster.
@@ -9620,12 +9620,12 @@ pub struct BackupBucket {
     /// A collection is one item.
     #[prost(uint64, tag = "5")]
     pub items: u64,
-    /// The SHA-256 hash of its items and pages as they are encoded in blocks, before compression.
+    /// The SHA-256 hash of its items and tree nodes as they are encoded in blocks, before compression.
     #[prost(bytes = "bytes", tag = "6")]
     pub sha256: ::prost::bytes::Bytes,
-    /// The number of pages of its collections.
+    /// The number of tree nodes of its collections.
     #[prost(uint64, tag = "7")]
-    pub pages: u64,
+    pub tree_nodes: u64,
 }
 /// The position of a block in its file.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9703,10 +9703,10 @@ pub struct BackupChange {
     pub clock_ms: u64,
     #[prost(uint64, tag = "6")]
     pub revision: u64,
-    /// With `put`: the pages of the collection that were written or removed. The others stay, unless their number
-    /// is above the page count of the new item. Of the changes of a key at one time, only the last has them all.
+    /// With `put`: the tree nodes of the collection that were written or removed. The others stay, unless their number
+    /// is above the tree node count of the new item. Of the changes of a key at one time, only the last has them all.
     #[prost(message, repeated, tag = "7")]
-    pub pages: ::prost::alloc::vec::Vec<BackupPageChange>,
+    pub tree_nodes: ::prost::alloc::vec::Vec<BackupTreeNodeChange>,
     #[prost(oneof = "backup_change::Change", tags = "3, 4, 5")]
     pub change: ::core::option::Option<backup_change::Change>,
 }
@@ -9726,10 +9726,10 @@ pub mod backup_change {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupPageChange {
+pub struct BackupTreeNodeChange {
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// Without it, the page is removed.
+    /// Without it, the tree node is removed.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub content: ::core::option::Option<::prost::bytes::Bytes>,
 }
@@ -9880,10 +9880,10 @@ pub struct ItemWrite {
     #[prost(uint64, tag = "6")]
     pub expires_at_ms: u64,
     #[prost(message, repeated, tag = "7")]
-    pub pages: ::prost::alloc::vec::Vec<PageWrite>,
-    /// Of the replaced item. Replicas delete its pages and its entry in the expiry index without reading it.
+    pub tree_nodes: ::prost::alloc::vec::Vec<TreeNodeWrite>,
+    /// Of the replaced item. Replicas delete its tree nodes and its entry in the expiry index without reading it.
     #[prost(uint64, tag = "8")]
-    pub replaced_page_count: u64,
+    pub replaced_tree_node_count: u64,
     #[prost(uint64, tag = "9")]
     pub replaced_expires_at_ms: u64,
     /// The value is a delta for the stored one.
@@ -9955,13 +9955,13 @@ pub struct ClearBuckets {
     pub occupied: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PageWrite {
+pub struct TreeNodeWrite {
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// Absent: the page is removed.
+    /// Absent: the tree node is removed.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub content: ::core::option::Option<::prost::bytes::Bytes>,
-    /// The content is a delta for the stored page. A partition with continuous backup gets none.
+    /// The content is a delta for the stored tree node. A partition with continuous backup gets none.
     #[prost(bool, tag = "3")]
     pub is_delta: bool,
 }

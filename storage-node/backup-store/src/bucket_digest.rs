@@ -1,4 +1,4 @@
-//! The number and the hash of the items and pages in a bucket, which the footer of its data file has.
+//! The number and the hash of the items and tree nodes in a bucket, which the footer of its data file has.
 
 use prost::Message as _;
 use proto::v1::{BackupBucket, Item};
@@ -8,19 +8,19 @@ use sha2::{Digest as _, Sha256};
 #[derive(Default)]
 pub struct BucketDigest {
     items: u64,
-    pages: u64,
+    tree_nodes: u64,
     hash: Sha256,
     encoded: Vec<u8>,
 }
 
 impl BucketDigest {
-    /// Adds the next item or page, in the order of a backup.
+    /// Adds the next item or tree node, in the order of a backup.
     pub fn add(&mut self, item: &Item) {
         self.encoded.clear();
         encode_item(item, &mut self.encoded);
         self.hash.update(&self.encoded);
-        match item.backup_page_number() {
-            Some(_) => self.pages += 1,
+        match item.backup_tree_node_number() {
+            Some(_) => self.tree_nodes += 1,
             None => self.items += 1,
         }
     }
@@ -35,15 +35,18 @@ impl BucketDigest {
         if self.items != saved.items {
             return Some(format!("it has {} items instead of {}", self.items, saved.items));
         }
-        if self.pages != saved.pages {
-            return Some(format!("its collections have {} pages instead of {}", self.pages, saved.pages));
+        if self.tree_nodes != saved.tree_nodes {
+            return Some(format!(
+                "its collections have {} tree nodes instead of {}",
+                self.tree_nodes, saved.tree_nodes
+            ));
         }
         let is_same = self.hash.finalize()[..] == saved.sha256[..];
         (!is_same).then(|| "its items do not match their checksum".to_owned())
     }
 }
 
-/// Encodes an item or a page as it is in the blocks of data files, without `ttl_ms`.
+/// Encodes an item or a tree node as it is in the blocks of data files, without `ttl_ms`.
 pub(crate) fn encode_item(item: &Item, encoded: &mut Vec<u8>) {
     let item = Item { ttl_ms: None, ..item.clone() };
     item.encode_length_delimited(encoded).expect("a vector grows as needed");

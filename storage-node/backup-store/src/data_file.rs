@@ -69,16 +69,16 @@ impl DataFileEncoder {
         }
     }
 
-    /// Adds the next item or page of a bucket of the file. Its keys and page numbers must be in order. `ttl_ms` is
-    /// ignored.
+    /// Adds the next item or tree node of a bucket of the file. Its keys and tree node numbers must be in
+    /// order. `ttl_ms` is ignored.
     pub fn add(&mut self, bucket: u16, item: &Item) {
         let index = usize::from(bucket) - self.file.first_bucket as usize;
         let OpenBucket { entry, block, .. } = &mut self.buckets[index];
         self.open_bytes -= block.len();
         encode_item(item, block);
         self.open_bytes += block.len();
-        match item.backup_page_number() {
-            Some(_) => entry.pages += 1,
+        match item.backup_tree_node_number() {
+            Some(_) => entry.tree_nodes += 1,
             None => entry.items += 1,
         }
         if block.len() >= BLOCK_BYTES {
@@ -191,7 +191,7 @@ impl DataFileReader {
         &self.buckets
     }
 
-    /// Reads the items and pages of a bucket, after an [`Item::backup_position`] if one is given. The digest
+    /// Reads the items and tree nodes of a bucket, after an [`Item::backup_position`] if one is given. The digest
     /// of the bucket is only checked without one.
     pub fn read(&self, bucket: &BackupBucket, after: Option<(Bytes, u64)>) -> BucketReader {
         BucketReader {
@@ -206,7 +206,7 @@ impl DataFileReader {
     }
 }
 
-/// Reads the items and pages of a bucket.
+/// Reads the items and tree nodes of a bucket.
 pub struct BucketReader {
     file: DataFileReader,
     bucket: BackupBucket,
@@ -215,7 +215,7 @@ pub struct BucketReader {
     next_block: usize,
     /// The encoded blocks from that one on.
     fetched: VecDeque<Bytes>,
-    /// The number and the digest of all items and pages so far.
+    /// The number and the digest of all items and tree nodes so far.
     items: u64,
     digest: Sha256,
 }
@@ -235,8 +235,8 @@ impl BucketReader {
             self.digest.update(&plain);
             let mut items = decode_items(plain).ok_or_else(|| self.damaged("a block has invalid items"))?;
             self.items += items.len() as u64;
-            if let Some((key, page)) = &self.after {
-                items.retain(|item| item.backup_position() > (&key[..], *page));
+            if let Some((key, number)) = &self.after {
+                items.retain(|item| item.backup_position() > (&key[..], *number));
             }
             if !items.is_empty() {
                 return Ok(Some(items));
@@ -271,7 +271,7 @@ impl BucketReader {
     /// Compares the whole bucket with the footer.
     fn check_totals(&self) -> Result<(), BackupError> {
         let digest = self.digest.clone().finalize();
-        let expected = self.bucket.items.saturating_add(self.bucket.pages);
+        let expected = self.bucket.items.saturating_add(self.bucket.tree_nodes);
         if self.after.is_none() && (self.items != expected || self.bucket.sha256 != digest[..]) {
             return Err(self.damaged("the items do not match their checksum"));
         }

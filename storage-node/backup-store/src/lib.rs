@@ -22,8 +22,8 @@
 //! Integers are big-endian. The blocks of a data file have items of one bucket each, as length-delimited
 //! [`proto::v1::Item`] messages in key order, up to about 1 MiB before compression. The footer lists the
 //! blocks of each bucket, because those of a table with a single order are mixed. A block is compressed with
-//! LZ4 unless that would make it larger. The pages of a collection follow its item, also across blocks: see
-//! [`proto::v1::Item::backup_page`].
+//! LZ4 unless that would make it larger. The tree nodes of a collection follow its item, also across blocks: see
+//! [`proto::v1::Item::backup_tree_node`].
 //!
 //! Cipher 0 means none, and the salt is zero. Cipher 1 is AES-256-GCM: the key of the file is the
 //! HMAC-SHA256 of the salt with the key of the store, which is the SHA-256 hash of a line in its file.

@@ -122,11 +122,11 @@ async fn a_missing_or_changed_item_is_a_difference() {
 }
 
 #[tokio::test]
-async fn pages_are_counted_apart_from_items_and_read_from_any_position() {
+async fn tree_nodes_are_counted_apart_from_items_and_read_from_any_position() {
     let (_, catalog) = in_memory();
-    let page = |number| (0, Item::backup_page("a".into(), number, vec![7; 700 << 10].into()));
+    let tree_node = |number| (0, Item::backup_tree_node("a".into(), number, vec![7; 700 << 10].into()));
     let (list, text) = (item("a", "root", ContentKind::List), item("b", "text", ContentKind::Text));
-    let items = vec![(0, list), page(1), page(2), page(5), (0, text)];
+    let items = vec![(0, list), tree_node(1), tree_node(2), tree_node(5), (0, text)];
     let file = write(&catalog, "one", &items).await;
     assert_eq!(file.items, 2);
     assert!(read(&catalog, &file, None).await.unwrap() == items);
@@ -135,16 +135,16 @@ async fn pages_are_counted_apart_from_items_and_read_from_any_position() {
     let bucket = &reader.buckets()[0];
     let (mut blocks, mut rest) = (reader.read(bucket, Some(("a".into(), 1))), Vec::new());
     while let Some(block) = blocks.next().await.unwrap() {
-        rest.extend(block.iter().map(Item::backup_page_number));
+        rest.extend(block.iter().map(Item::backup_tree_node_number));
     }
     assert_eq!(rest, [Some(2), Some(5), None]);
 
     let mut digest = BucketDigest::default();
     items
         .iter()
-        .filter(|(_, item)| item.backup_page_number() != Some(2))
+        .filter(|(_, item)| item.backup_tree_node_number() != Some(2))
         .for_each(|(_, item)| digest.add(item));
-    assert_eq!(digest.difference(bucket).unwrap(), "its collections have 2 pages instead of 3");
+    assert_eq!(digest.difference(bucket).unwrap(), "its collections have 2 tree nodes instead of 3");
 }
 
 fn manifest(catalog: &Catalog, id: &str, files: Vec<BackupFile>) -> BackupManifest {

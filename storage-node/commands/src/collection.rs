@@ -1,24 +1,25 @@
-//! The encoding of hashes, lists, sets, sorted sets and streams: B+ trees whose inner pages count their entries.
+//! The encoding of hashes, lists, sets, sorted sets and streams: B+ trees whose inner nodes count their entries.
 //!
 //! ```text
-//!   item    page count u64 │ length u64 │ metadata │ root │ root …        one root for each tree
-//!   page    height │ entry │ entry …                                      under the key and a number from 1 on
-//!   entry   of a leaf: key │ value         of an inner page: separator │ entry count │ page number
+//!   item        tree node count u64 │ length u64 │ metadata │ root │ root …     one root for each tree
+//!   tree node   height │ entry │ entry …                                        under the key and a number from 1 on
+//!   entry       of a leaf: key │ value      of an inner node: separator │ entry count │ number of the child
 //! ```
 //!
-//! Other integers are varints, and byte strings begin with their length. A small collection has no pages. Access by
-//! key and by rank takes logarithmic time, and needs only point reads, which never step over tombstones.
+//! Other integers are varints, and byte strings begin with their length. The roots are part of the item, and
+//! do not count as its tree nodes. So a small collection has none. Access by key and by rank takes
+//! logarithmic time, and needs only point reads, which never step over tombstones.
 
 use std::rc::Rc;
 
 use bytes::Bytes;
 
 pub use self::tree::Tree;
-pub use crate::node::Entry;
-use crate::node::Node;
-pub(crate) use crate::node::{put_block, take_block};
-use crate::pages::Pages;
 use crate::store::ELEMENT_OVERHEAD_BYTES;
+pub use crate::tree_node::Entry;
+use crate::tree_node::TreeNode;
+pub(crate) use crate::tree_node::{put_block, take_block};
+use crate::tree_nodes::TreeNodes;
 use crate::unsaved::{HEADER_BYTES, OpenCollections, UnsavedCollection};
 use crate::{Context, Error, Item, Kind, Result};
 
@@ -27,13 +28,13 @@ mod tree;
 /// The memory of a collection that stays open, without its entries.
 const OPEN_COLLECTION_BYTES: usize = 1 << 10;
 /// A higher count is damage. Counting on from it could overflow.
-const MAX_PAGE_COUNT: u64 = 1 << 48;
+const MAX_TREE_NODE_COUNT: u64 = 1 << 48;
 
 /// The start of the item of a collection: all that other features need to know.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Header {
-    /// No page of the collection has a higher number.
-    pub page_count: u64,
+    /// No tree node of the collection has a higher number.
+    pub tree_node_count: u64,
     /// The number of elements: the entries of the first tree.
     pub length: u64,
 }
@@ -46,8 +47,8 @@ pub struct Collection {
     /// A few bytes that belong to the whole collection, such as the last id of a stream.
     pub metadata: Bytes,
     exists: bool,
-    roots: Vec<Node>,
-    pages: Pages,
+    roots: Vec<TreeNode>,
+    tree_nodes: TreeNodes,
     /// Present while a command has borrowed it from a transaction. Dropping it returns it.
     returns_to: Option<OpenCollections>,
 }
@@ -55,10 +56,10 @@ pub struct Collection {
 impl Header {
     /// Reads the header from the value of a collection's item.
     pub fn of(value: &[u8]) -> Option<Self> {
-        let (page_count, rest) = value.split_first_chunk()?;
-        let (page_count, length) =
-            (u64::from_be_bytes(*page_count), u64::from_be_bytes(*rest.first_chunk()?));
-        (page_count <= MAX_PAGE_COUNT).then_some(Self { page_count, length })
+        let (tree_node_count, rest) = value.split_first_chunk()?;
+        let (tree_node_count, length) =
+            (u64::from_be_bytes(*tree_node_count), u64::from_be_bytes(*rest.first_chunk()?));
+        (tree_node_count <= MAX_TREE_NODE_COUNT).then_some(Self { tree_node_count, length })
     }
 }
 
@@ -90,14 +91,14 @@ impl Collection {
 
     /// An empty collection. When it is saved, it replaces any value of the key.
     pub fn new(context: &Context<'_>, key: &Bytes, kind: Kind) -> Self {
-        let (expires_at_ms, pages) = (context.default_expiry_ms(), Pages::new(key, 0));
+        let (expires_at_ms, tree_nodes) = (context.default_expiry_ms(), TreeNodes::new(key, 0));
         Self {
             kind,
             expires_at_ms,
             metadata: Bytes::new(),
             exists: false,
             roots: Vec::new(),
-            pages,
+            tree_nodes,
             returns_to: None,
         }
     }
@@ -105,11 +106,11 @@ impl Collection {
     /// The collection in an item that is not a string.
     pub fn of_item(context: &mut Context<'_>, key: &Bytes, item: Item) -> Result<Self> {
         let decode = || {
-            let pages = Pages::new(key, Header::of(&item.value)?.page_count);
+            let tree_nodes = TreeNodes::new(key, Header::of(&item.value)?.tree_node_count);
             let mut rest = item.value.slice(HEADER_BYTES..);
             let (metadata, mut roots) = (take_block(&mut rest)?, Vec::new());
             while !rest.is_empty() {
-                roots.push(Node::decode(take_block(&mut rest)?)?);
+                roots.push(TreeNode::decode(take_block(&mut rest)?)?);
             }
             Some(Self {
                 kind: item.kind,
@@ -117,15 +118,15 @@ impl Collection {
                 metadata,
                 exists: true,
                 roots,
-                pages,
+                tree_nodes,
                 returns_to: None,
             })
         };
         let collection = decode().ok_or_else(|| context.store.damaged(key))?;
         context
             .store
-            .charge(collection.roots.iter().map(Node::width).sum::<usize>() * ELEMENT_OVERHEAD_BYTES)?;
-        context.store.hold(collection.roots.iter().map(Node::memory_bytes).sum())?;
+            .charge(collection.roots.iter().map(TreeNode::width).sum::<usize>() * ELEMENT_OVERHEAD_BYTES)?;
+        context.store.hold(collection.roots.iter().map(TreeNode::memory_bytes).sum())?;
         Ok(collection)
     }
 
@@ -140,7 +141,7 @@ impl Collection {
 
     /// The number of elements: the entries of the first tree.
     pub fn len(&self) -> u64 {
-        self.roots.first().map_or(0, Node::len)
+        self.roots.first().map_or(0, TreeNode::len)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -150,12 +151,12 @@ impl Collection {
     /// One of the trees, by its number from 0 on.
     pub fn tree<'t, 'c>(&'t mut self, context: &'t mut Context<'c>, number: usize) -> Tree<'t, 'c> {
         if self.roots.len() <= number {
-            self.roots.resize_with(number + 1, Node::default);
+            self.roots.resize_with(number + 1, TreeNode::default);
         }
-        Tree { root: &mut self.roots[number], pages: &mut self.pages, context }
+        Tree { root: &mut self.roots[number], tree_nodes: &mut self.tree_nodes, context }
     }
 
-    /// Writes the changed pages and the item. A collection without elements is removed, unless it is a stream.
+    /// Writes the changed tree nodes and the item. A collection without elements is removed, unless it is a stream.
     /// Watchers see a change, so a command calls this only if it has made one.
     /// The keyspace event is the name of the command.
     pub fn save(self, context: &mut Context<'_>) -> Result<()> {
@@ -166,35 +167,35 @@ impl Collection {
     pub fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
         let is_removed = self.is_empty() && self.kind != Kind::Stream;
         if self.exists || !is_removed {
-            context.store.notify(&self.pages.key, events);
+            context.store.notify(&self.tree_nodes.key, events);
         }
         if is_removed {
-            context.store.notify(&self.pages.key, "del");
+            context.store.notify(&self.tree_nodes.key, "del");
         }
         if !context.may_keep_open() || self.is_empty() {
             self.returns_to = None;
             return self.take_unsaved().save(context.store);
         }
         if self.returns_to.is_none() {
-            context.store.hold(OPEN_COLLECTION_BYTES + self.pages.key.len())?;
+            context.store.hold(OPEN_COLLECTION_BYTES + self.tree_nodes.key.len())?;
             self.returns_to = Some(Rc::clone(context.open_collections.get_or_insert_default()));
         }
         Ok(())
     }
 
-    /// Saves a copy under another key. This reads and writes all pages.
+    /// Saves a copy under another key. This reads and writes all tree nodes.
     pub fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes, event: &str) -> Result<()> {
-        let mut copies = Pages::new(key, 0);
+        let mut copies = TreeNodes::new(key, 0);
         for root in &mut self.roots {
-            self.pages.copy_subtree(root, &mut copies, context.store)?;
+            self.tree_nodes.copy_subtree(root, &mut copies, context.store)?;
         }
-        self.pages = copies;
+        self.tree_nodes = copies;
         self.save_as(event, context)
     }
 
     fn borrow_open(context: &Context<'_>, key: &Bytes) -> Option<Self> {
         let open = context.open_collections.as_ref()?;
-        let UnsavedCollection { kind, expires_at_ms, metadata, roots, pages } =
+        let UnsavedCollection { kind, expires_at_ms, metadata, roots, tree_nodes } =
             open.borrow_mut().remove(key)?;
         Some(Self {
             kind,
@@ -202,7 +203,7 @@ impl Collection {
             metadata,
             exists: true,
             roots,
-            pages,
+            tree_nodes,
             returns_to: Some(Rc::clone(open)),
         })
     }
@@ -213,7 +214,7 @@ impl Collection {
             expires_at_ms: self.expires_at_ms,
             metadata: std::mem::take(&mut self.metadata),
             roots: std::mem::take(&mut self.roots),
-            pages: std::mem::take(&mut self.pages),
+            tree_nodes: std::mem::take(&mut self.tree_nodes),
         }
     }
 }
@@ -221,7 +222,7 @@ impl Collection {
 impl Drop for Collection {
     fn drop(&mut self) {
         if let Some(open) = self.returns_to.take() {
-            open.borrow_mut().insert(self.pages.key.clone(), self.take_unsaved());
+            open.borrow_mut().insert(self.tree_nodes.key.clone(), self.take_unsaved());
         }
     }
 }

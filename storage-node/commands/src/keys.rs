@@ -123,13 +123,13 @@ fn rename(context: &mut Context<'_>, words: &[Bytes], replaces: bool) -> Result<
     if source == target || !replaces && context.store.get(target)?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    // A string must release its unique values first. Pages must stay until they are copied.
-    let has_pages = header_of(&item).page_count > 0;
-    if !has_pages {
+    // A string must release its unique values first. Tree nodes must stay until they are copied.
+    let has_tree_nodes = header_of(&item).tree_node_count > 0;
+    if !has_tree_nodes {
         context.set_as("rename_from", source, None)?;
     }
     copy_item(context, source, item, target, "rename_to")?;
-    if has_pages {
+    if has_tree_nodes {
         context.set_as("rename_from", source, None)?;
     }
     Ok(Reply::Integer(1))
@@ -161,7 +161,7 @@ fn copy(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     Ok(Reply::Integer(1))
 }
 
-/// Copies an item with its pages.
+/// Copies an item with its tree nodes.
 fn copy_item(
     context: &mut Context<'_>,
     source: &Bytes,
@@ -169,14 +169,14 @@ fn copy_item(
     target: &Bytes,
     event: &str,
 ) -> Result<()> {
-    if header_of(&item).page_count > 0 {
+    if header_of(&item).tree_node_count > 0 {
         Collection::of_item(context, source, item)?.copy_to(context, target, event)
     } else {
         context.set_as(event, target, Some(item))
     }
 }
 
-/// A string has neither pages nor elements.
+/// A string has neither tree nodes nor elements.
 fn header_of(item: &Item) -> Header {
     Header::of(&item.value).filter(|_| item.kind != Kind::String).unwrap_or_default()
 }
@@ -185,7 +185,7 @@ fn memory_usage(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let key = word(words, 2);
     let Some(item) = context.store.get(key)? else { return Ok(Reply::Null) };
     let (header, mut bytes) = (header_of(&item), key.len() + item.value.len() + ITEM_OVERHEAD_BYTES);
-    if header.page_count > 0 {
+    if header.tree_node_count > 0 {
         let mut collection = Collection::of_item(context, key, item)?;
         let sample = collection.tree(context, 0).range(0..SAMPLED_ELEMENTS, false)?;
         let sample_bytes: usize = sample.iter().map(|(key, value)| key.len() + value.len()).sum();

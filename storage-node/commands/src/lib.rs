@@ -1,8 +1,8 @@
 //! The interpreter of Redis commands on keys. It serves single commands, transactions and scripts.
 //!
 //! ```text
-//!   words ─▶ Spec ─▶ handler ─▶ Context ─┬─ string ───────────────────────┬─▶ Store
-//!                       │                └─ Collection ─▶ Tree ─▶ pages ──┘
+//!   words ─▶ Spec ─▶ handler ─▶ Context ─┬─ string ────────────────────────────┬─▶ Store
+//!                       │                └─ Collection ─▶ Tree ─▶ tree nodes ──┘
 //!                       └─▶ Reply
 //! ```
 //!
@@ -31,8 +31,6 @@ mod lcs;
 mod lists;
 mod members;
 pub mod memory;
-mod node;
-mod pages;
 pub mod rdb;
 pub mod reply;
 pub mod scripts;
@@ -46,6 +44,8 @@ mod strings;
 #[cfg(test)]
 mod transcript;
 mod transfer;
+mod tree_node;
+mod tree_nodes;
 mod unsaved;
 pub mod values;
 

@@ -125,7 +125,7 @@ fn add(context: &mut Context<'_>, list: &mut Collection, end: End, element: Byte
 fn take(context: &mut Context<'_>, list: &mut Collection, end: End, count: u64) -> Result<Vec<Bytes>> {
     let ranks = end.ranks(list, count);
     let mut tree = list.tree(context, 0);
-    // Loads the outermost page, so that the two following steps share it.
+    // Loads the outermost leaf, so that the two following steps share it.
     tree.at(if end == Left { 0 } else { ranks.end.saturating_sub(1) })?;
     let entries = tree.range(ranks.clone(), end == Right)?;
     tree.remove_range(ranks)?;

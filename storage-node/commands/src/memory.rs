@@ -13,16 +13,16 @@ const MAX_WORK_BYTES: usize = 256 << 20;
 const MAX_MEMORY_BYTES: usize = 64 << 20;
 static ALL_KEYS: [Bytes; 1] = [Bytes::new()];
 
-/// Items and pages in memory.
+/// Items and tree nodes in memory.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryStore {
     pub now_ms: u64,
     pub items: BTreeMap<Bytes, Item>,
     /// By key and number.
-    pub pages: BTreeMap<(Bytes, u64), Bytes>,
+    pub tree_nodes: BTreeMap<(Bytes, u64), Bytes>,
     /// The bytes that the last command has read or written, and its other work.
     pub work_bytes: usize,
-    /// Its memory, without items and pages.
+    /// Its memory, without items and tree nodes.
     pub held_bytes: usize,
     pub script_bytes: usize,
     /// The number of commands that have run. It is the seed of the next one.
@@ -82,8 +82,8 @@ impl Store for MemoryStore {
         self.charge(item.as_ref().map_or(0, |item| item.value.len()))?;
         let header =
             item.as_ref().filter(|item| item.kind != Kind::String).and_then(|item| Header::of(&item.value));
-        let dropped = (key.clone(), header.unwrap_or_default().page_count + 1)..=(key.clone(), u64::MAX);
-        self.pages.extract_if(dropped, |_, _| true).for_each(drop);
+        let dropped = (key.clone(), header.unwrap_or_default().tree_node_count + 1)..=(key.clone(), u64::MAX);
+        self.tree_nodes.extract_if(dropped, |_, _| true).for_each(drop);
         match item {
             Some(item) => self.items.insert(key.clone(), item),
             None => self.items.remove(key),
@@ -95,28 +95,29 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
-        let page = self.pages.get(&(key.clone(), number)).cloned().ok_or_else(|| self.damaged(key))?;
-        self.charge(page.len())?;
-        Ok(page)
+    fn tree_node(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
+        let tree_node =
+            self.tree_nodes.get(&(key.clone(), number)).cloned().ok_or_else(|| self.damaged(key))?;
+        self.charge(tree_node.len())?;
+        Ok(tree_node)
     }
 
-    fn set_page(
+    fn set_tree_node(
         &mut self,
         key: &Bytes,
         number: u64,
-        page: Option<Bytes>,
+        content: Option<Bytes>,
         before: Option<Bytes>,
     ) -> Result<()> {
-        self.charge(page.as_ref().map_or(0, Bytes::len))?;
-        let present = self.pages.get(&(key.clone(), number));
+        self.charge(content.as_ref().map_or(0, Bytes::len))?;
+        let present = self.tree_nodes.get(&(key.clone(), number));
         assert!(
             before.is_none() || before.as_ref() == present,
-            "page {number} has changed since it was read"
+            "tree node {number} has changed since it was read"
         );
-        match page {
-            Some(page) => self.pages.insert((key.clone(), number), page),
-            None => self.pages.remove(&(key.clone(), number)),
+        match content {
+            Some(content) => self.tree_nodes.insert((key.clone(), number), content),
+            None => self.tree_nodes.remove(&(key.clone(), number)),
         };
         Ok(())
     }

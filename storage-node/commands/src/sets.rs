@@ -46,14 +46,14 @@ fn open_all(context: &mut Context<'_>, keys: &[Bytes]) -> Result<Vec<Collection>
 }
 
 fn contains(context: &mut Context<'_>, set: &mut Collection, key: &[u8]) -> Result<bool> {
-    // The pages may be in memory already, and then the store sees no work.
+    // The tree nodes may be in memory already, and then the store sees no work.
     context.store.charge(key.len() + ELEMENT_OVERHEAD_BYTES)?;
     Ok(set.tree(context, 0).get(key)?.is_some())
 }
 
 /// Returns whether the member is new.
 fn add(context: &mut Context<'_>, set: &mut Collection, key: Bytes) -> Result<bool> {
-    // Another insertion would write the page of the member again.
+    // Another insertion would write the leaf of the member again.
     let is_new = !contains(context, set, &key)?;
     if is_new {
         set.tree(context, 0).insert(key, Bytes::new())?;

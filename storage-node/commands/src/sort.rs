@@ -157,7 +157,7 @@ fn read(context: &mut Context<'_>, key: &Bytes, field: Option<&[u8]>) -> Result<
         (Some(item), None) if item.kind == Kind::String => Ok(Some(item.value)),
         (Some(item), Some(field)) if item.kind == Kind::Hash => {
             let mut hash = Collection::of_item(context, key, item)?;
-            // Copied, so that a short value does not keep its whole page.
+            // Copied, so that a short value does not keep its whole leaf.
             Ok(hashes::get(context, &mut hash, field)?.as_deref().map(Bytes::copy_from_slice))
         }
         _ => Ok(None),

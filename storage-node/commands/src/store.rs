@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{Error, Result};
 
-/// Copying this many bytes counts as one byte of work. It is faster than decoding a page.
+/// Copying this many bytes counts as one byte of work. It is faster than decoding a tree node.
 pub const COPIED_BYTES_PER_WORK: usize = 8;
 
 /// The memory of an element in a list or reply, without its contents.
@@ -55,8 +55,8 @@ pub trait Store {
     /// The item of a key, unless it has expired.
     fn get(&mut self, key: &Bytes) -> Result<Option<Item>>;
 
-    /// Sets the item of a key. `None`, or an item that has expired, removes the key. Pages of the key are dropped
-    /// if their number is above the [page count](crate::collection::Header) of the new item.
+    /// Sets the item of a key. `None`, or an item that has expired, removes the key. Tree nodes of the key
+    /// are dropped if their number is above the [tree node count](crate::collection::Header) of the new item.
     fn set(&mut self, key: &Bytes, item: Option<Item>) -> Result<()>;
 
     /// Adds keyspace events to the next change of a key, separated by spaces. Without a call, the event is `set`
@@ -74,16 +74,16 @@ pub trait Store {
     /// Extends the TTL of a key whose value is read, if its table does that.
     fn touch(&mut self, key: &Bytes) -> Result<()>;
 
-    /// A page of a collection. It must exist.
-    fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes>;
+    /// A tree node of a collection. It must exist.
+    fn tree_node(&mut self, key: &Bytes, number: u64) -> Result<Bytes>;
 
-    /// Writes or removes a page. The item of the key must be set afterwards. With the present content as
+    /// Writes or removes a tree node. The item of the key must be set afterwards. With the present content as
     /// `before`, the store may write only the difference.
-    fn set_page(
+    fn set_tree_node(
         &mut self,
         key: &Bytes,
         number: u64,
-        page: Option<Bytes>,
+        content: Option<Bytes>,
         before: Option<Bytes>,
     ) -> Result<()>;
 
@@ -94,8 +94,8 @@ pub trait Store {
     /// script. The other methods count their own work.
     fn charge(&mut self, bytes: usize) -> Result<()>;
 
-    /// Counts memory until [`Store::release`]. Fails at the limit of a command. Items and pages are counted by the
-    /// methods that return them.
+    /// Counts memory until [`Store::release`]. Fails at the limit of a command. Items and tree nodes are
+    /// counted by the methods that return them.
     fn hold(&mut self, bytes: usize) -> Result<()>;
 
     /// The memory that [`Store::release`] would release.
@@ -109,6 +109,6 @@ pub trait Store {
     /// Counts a reply or a message. It shares a limit with the effects.
     fn add_output(&mut self, bytes: usize) -> Result<()>;
 
-    /// The error for an item or page of this key that cannot be decoded.
+    /// The error for an item or tree node of this key that cannot be decoded.
     fn damaged(&mut self, key: &Bytes) -> Error;
 }

@@ -82,18 +82,18 @@ impl Store for RecordingStore<'_> {
         self.store.touch(key)
     }
 
-    fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
-        self.store.page(key, number)
+    fn tree_node(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
+        self.store.tree_node(key, number)
     }
 
-    fn set_page(
+    fn set_tree_node(
         &mut self,
         key: &Bytes,
         number: u64,
-        page: Option<Bytes>,
+        content: Option<Bytes>,
         before: Option<Bytes>,
     ) -> Result<()> {
-        self.store.set_page(key, number, page, before)
+        self.store.set_tree_node(key, number, content, before)
     }
 
     fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>> {

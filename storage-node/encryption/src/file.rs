@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::cipher::{Cipher, NONCE_BYTES, NoRandomness, Nonce, new_nonce};
 
-/// A file begins with this many bytes that are not part of its contents: one page, so that pages of
+/// A file begins with this many bytes that are not part of its contents: one memory page, so that pages of
 /// the contents stay aligned.
 pub const PREFIX_BYTES: usize = 4096;
 const MAGIC: [u8; 16] = *b"trilith-aes-ctr1";

@@ -1,4 +1,4 @@
-//! Items and pages as they are in backups. The pages of a collection follow its item.
+//! Items and tree nodes as they are in backups. The tree nodes of a collection follow its item.
 
 use bytes::Bytes;
 use placement::{Bucket, BucketRange};
@@ -9,13 +9,13 @@ use state_machine::keys;
 use state_machine::partition::ordered_keys::OrderedKeys;
 use state_machine::partition::{Descriptor, ItemOrder};
 
-/// Reads the items and pages of some buckets in key order. It can stop in the middle of a collection.
+/// Reads the items and tree nodes of some buckets in key order. It can stop in the middle of a collection.
 pub(super) struct BucketScan {
     part: Descriptor,
     /// No earlier key is left.
     next_key: Bytes,
-    /// The next page of this key. 0: its item is next.
-    next_page: u64,
+    /// The next tree node of this key. 0: its item is next.
+    next_tree_node: u64,
 }
 
 impl BucketScan {
@@ -32,10 +32,10 @@ impl BucketScan {
     }
 
     fn new(part: Descriptor) -> Self {
-        Self { part, next_key: Bytes::new(), next_page: 0 }
+        Self { part, next_key: Bytes::new(), next_tree_node: 0 }
     }
 
-    /// Visits the next items and pages until `bytes_left` is used up. Returns whether there are more. The
+    /// Visits the next items and tree nodes until `bytes_left` is used up. Returns whether there are more. The
     /// state must be the same in all calls.
     pub fn read(
         &mut self,
@@ -60,29 +60,37 @@ impl BucketScan {
             let bucket = if first == last { first } else { self.part.bucket_count.bucket_of_key(&key) };
             let item =
                 StoredItem::decode(Bytes::copy_from_slice(value)).map_err(|why| damaged(why.to_string()))?;
-            let page_count = item.page_count();
-            if self.next_page == 0 {
+            let tree_node_count = item.tree_node_count();
+            if self.next_tree_node == 0 {
                 *bytes_left = bytes_left.saturating_sub(record.len() + value.len());
                 visit(bucket, &item.into_raw_item(key.clone(), 0));
             }
-            if page_count > 0 {
-                let rest =
-                    keys::pages_between(table, bucket, &key, self.next_page.saturating_sub(1), page_count);
-                let mut pages = view.iterate(&rest, false)?;
-                while let Some((record, content)) = pages.current() {
-                    let (_, number) = keys::parse_page(record)
+            if tree_node_count > 0 {
+                let rest = keys::tree_nodes_between(
+                    table,
+                    bucket,
+                    &key,
+                    self.next_tree_node.saturating_sub(1),
+                    tree_node_count,
+                );
+                let mut tree_nodes = view.iterate(&rest, false)?;
+                while let Some((record, content)) = tree_nodes.current() {
+                    let (_, number) = keys::parse_tree_node(record)
                         .filter(|_| !content.is_empty())
-                        .ok_or_else(|| damaged("a page is invalid".to_owned()))?;
+                        .ok_or_else(|| damaged("a tree node is invalid".to_owned()))?;
                     if *bytes_left == 0 {
-                        self.next_page = number;
+                        self.next_tree_node = number;
                         return Ok(true);
                     }
                     *bytes_left = bytes_left.saturating_sub(record.len() + content.len());
-                    visit(bucket, &Item::backup_page(key.clone(), number, Bytes::copy_from_slice(content)));
-                    pages.advance()?;
+                    visit(
+                        bucket,
+                        &Item::backup_tree_node(key.clone(), number, Bytes::copy_from_slice(content)),
+                    );
+                    tree_nodes.advance()?;
                 }
             }
-            self.next_page = 0;
+            self.next_tree_node = 0;
         }
         Ok(false)
     }
@@ -97,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_follow_their_item_with_steps_of_any_size() {
+    fn tree_nodes_follow_their_item_with_steps_of_any_size() {
         let owned = crate::raft::tests::replica_node::descriptor();
         let table = owned.table;
         let bucket = Bucket(2);
@@ -110,7 +118,7 @@ mod tests {
             changes.put(keys::item(table, bucket, key.as_bytes()), item.encode());
         }
         for (key, number) in [("", 1), ("", 3), ("aa", 1), ("aa", 2)] {
-            changes.put(keys::page(table, bucket, key.as_bytes(), number), header.clone());
+            changes.put(keys::tree_node(table, bucket, key.as_bytes(), number), header.clone());
         }
         state.write(changes).unwrap();
         for step_bytes in [1, 50, 100, usize::MAX] {
@@ -121,7 +129,7 @@ mod tests {
                 has_more = scan.read(&*state, &mut bytes_left, |_, item| found.push(item.clone())).unwrap();
             }
             let expected = [("", 0), ("", 1), ("", 3), ("aa", 0), ("aa", 1), ("aa", 2), ("b", 0)];
-            let expected = expected.map(|(key, page)| (key.as_bytes(), page));
+            let expected = expected.map(|(key, number)| (key.as_bytes(), number));
             assert!(found.iter().map(Item::backup_position).eq(expected), "{found:?}");
             assert!(found.iter().all(|item| item.value == header), "a value is hidden");
         }

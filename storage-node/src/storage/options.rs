@@ -326,13 +326,13 @@ mod tests {
         context.metric(PerfMetric::BlockReadByte)
     }
 
-    /// Such are the pages of a collection with a long key.
+    /// Such are the tree nodes of a collection with a long key.
     #[test]
     fn keys_with_a_long_common_prefix_have_a_small_index() {
         let folder = tempfile::tempdir().unwrap();
         let db = DB::open(&RocksStateOptions::default().database(), folder.path()).unwrap();
-        for page in 0..1_000_u32 {
-            db.put([&[0; 4_000][..], &page.to_be_bytes()].concat(), [0; 2_000]).unwrap();
+        for number in 0..1_000_u32 {
+            db.put([&[0; 4_000][..], &number.to_be_bytes()].concat(), [0; 2_000]).unwrap();
         }
         db.flush().unwrap();
         let properties = db.property_value("rocksdb.aggregated-table-properties").unwrap().unwrap();

@@ -7,8 +7,8 @@
 //! the same shard is not cached. Written items are not cached either: most of them are never read,
 //! and all three replicas would spend memory on them.
 //!
-//! The pages of collections are cached like items. A range deletion of only pages leaves them in the
-//! cache, because clearing it would cost all tables. Nothing refers to them any more, and a page is
+//! The tree nodes of collections are cached like items. A range deletion of only tree nodes leaves them in the
+//! cache, because clearing it would cost all tables. Nothing refers to them any more, and a tree node is
 //! written before its number is used again.
 //!
 //! All writes pass through here, so the [`OrderCache`] of scans is kept current here as well.
@@ -98,7 +98,7 @@ impl Generation {
 }
 
 fn is_cacheable(key: &[u8]) -> bool {
-    keys::is_item(key) || keys::is_page(key)
+    keys::is_item(key) || keys::is_tree_node(key)
 }
 
 fn size(key: &Bytes, value: &Bytes) -> usize {

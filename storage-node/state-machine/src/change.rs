@@ -3,17 +3,17 @@
 //! ```text
 //! format u8 (1) │ clock u64 │ last revision of the entry u64 │ change, change, …
 //!
-//! change   kind u8 │ revision u64 │ events │ key length u32 │ key │ after │ before │ pages
-//! events   length u32 │ the keyspace events of Redis    only if they do not follow from the kind
-//! after    length u32 │ the new item                    only if the key was written
-//! before   length u32 │ the previous item               only if the table keeps it
-//! pages    count u32 │ page, page, …                    only if pages of a collection changed
-//! page     number u64 │ written? u8 │ length u32 │ content        the last two only if it was written
-//! cleared  kind u8 │ revision u64                         the whole bucket, nothing else
-//! message  kind u8 │ revision u64 │ length u32 │ channel │ length u32 │ payload
+//! change      kind u8 │ revision u64 │ events │ key length u32 │ key │ after │ before │ tree nodes
+//! events      length u32 │ the keyspace events of Redis    only if they do not follow from the kind
+//! after       length u32 │ the new item                    only if the key was written
+//! before      length u32 │ the previous item               only if the table keeps it
+//! tree nodes  count u32 │ tree node, tree node, …          only if some have changed
+//! tree node   number u64 │ written? u8 │ length u32 │ content    the last two only if it was written
+//! cleared     kind u8 │ revision u64                       the whole bucket, nothing else
+//! message     kind u8 │ revision u64 │ length u32 │ channel │ length u32 │ payload
 //! ```
 //!
-//! The low four bits of the kind say what happened. The highest three say whether `before`, `pages`
+//! The low four bits of the kind say what happened. The highest three say whether `before`, `tree_nodes`
 //! and `events` follow. All integers are big-endian.
 
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use placement::Bucket;
 use proto::v1::ChannelMessage;
 
 use crate::item::StoredItem;
-use crate::pages::PageChange;
+use crate::tree_nodes::TreeNodeChange;
 
 const FORMAT: u8 = 1;
 const HAS_BEFORE: u8 = 0x80;
-const HAS_PAGES: u8 = 0x40;
+const HAS_TREE_NODES: u8 = 0x40;
 const HAS_EVENTS: u8 = 0x20;
 const PUT: u8 = 1;
 const DELETED: u8 = 2;
@@ -56,9 +56,9 @@ pub enum ChangeKind {
         item: StoredItem,
         /// The previous item, if there was one and the table keeps it.
         before: Option<StoredItem>,
-        /// The pages of a collection that were written or removed. Only continuous backups need them. Of
+        /// The tree nodes of a collection that were written or removed. Only continuous backups need them. Of
         /// the changes of a key in one entry, the last one has them.
-        pages: Vec<PageChange>,
+        tree_nodes: Vec<TreeNodeChange>,
     },
     /// A key was removed.
     Removed {
@@ -118,14 +118,18 @@ impl StoredChange {
     /// The approximate size in memory.
     pub fn size(&self) -> usize {
         const OVERHEAD_BYTES: usize = 96;
-        let of_page =
-            |(_, content): &PageChange| size_of::<PageChange>() + content.as_ref().map_or(0, Bytes::len);
+        let of_tree_node = |(_, content): &TreeNodeChange| {
+            size_of::<TreeNodeChange>() + content.as_ref().map_or(0, Bytes::len)
+        };
         let of = |item: &Option<StoredItem>| item.as_ref().map_or(0, |item| item.value.len());
         OVERHEAD_BYTES
             + self.redis_events.as_ref().map_or(0, String::len)
             + match &self.kind {
-                ChangeKind::Put { key, item, before, pages } => {
-                    key.len() + item.value.len() + of(before) + pages.iter().map(of_page).sum::<usize>()
+                ChangeKind::Put { key, item, before, tree_nodes } => {
+                    key.len()
+                        + item.value.len()
+                        + of(before)
+                        + tree_nodes.iter().map(of_tree_node).sum::<usize>()
                 }
                 ChangeKind::Removed { key, before, .. } => key.len() + of(before),
                 ChangeKind::Cleared => 0,
@@ -133,13 +137,13 @@ impl StoredChange {
             }
     }
 
-    /// Frees the pages of a collection, which watchers do not need.
-    pub fn drop_pages(&mut self) {
-        if let ChangeKind::Put { key, item, pages, .. } = &mut self.kind
+    /// Frees the tree nodes of a collection, which watchers do not need.
+    pub fn drop_tree_nodes(&mut self) {
+        if let ChangeKind::Put { key, item, tree_nodes, .. } = &mut self.kind
             && item.collection().is_some()
         {
-            *pages = Vec::new();
-            // Copies, because they can share the memory of an entry with the pages.
+            *tree_nodes = Vec::new();
+            // Copies, because they can share the memory of an entry with the tree nodes.
             *key = Bytes::copy_from_slice(key);
             item.value = Bytes::copy_from_slice(&item.value);
         }
@@ -147,8 +151,8 @@ impl StoredChange {
 
     fn encode(&self, out: &mut BytesMut) {
         let (kind, before) = match &self.kind {
-            ChangeKind::Put { before, pages, .. } if pages.is_empty() => (PUT, before.as_ref()),
-            ChangeKind::Put { before, .. } => (PUT | HAS_PAGES, before.as_ref()),
+            ChangeKind::Put { before, tree_nodes, .. } if tree_nodes.is_empty() => (PUT, before.as_ref()),
+            ChangeKind::Put { before, .. } => (PUT | HAS_TREE_NODES, before.as_ref()),
             ChangeKind::Removed { expired: false, before, .. } => (DELETED, before.as_ref()),
             ChangeKind::Removed { expired: true, before, .. } => (EXPIRED, before.as_ref()),
             ChangeKind::Cleared => (CLEARED, None),
@@ -174,10 +178,10 @@ impl StoredChange {
         if let Some(before) = before {
             put_block(out, &before.encode());
         }
-        if let ChangeKind::Put { pages, .. } = &self.kind
-            && !pages.is_empty()
+        if let ChangeKind::Put { tree_nodes, .. } = &self.kind
+            && !tree_nodes.is_empty()
         {
-            put_pages(out, pages);
+            put_tree_nodes(out, tree_nodes);
         }
     }
 
@@ -192,10 +196,10 @@ impl StoredChange {
             _ => Some(String::from_utf8(take_block(bytes)?.to_vec()).map_err(|_| BadChanges::Damaged)?),
         };
         let what = match kind & !(HAS_BEFORE | HAS_EVENTS) {
-            put if put & !HAS_PAGES == PUT => {
+            put if put & !HAS_TREE_NODES == PUT => {
                 let (key, item, before) = (take_block(bytes)?, item(bytes)?, before(bytes)?);
-                let pages = if put == PUT { Vec::new() } else { take_pages(bytes)? };
-                ChangeKind::Put { key, item, before, pages }
+                let tree_nodes = if put == PUT { Vec::new() } else { take_tree_nodes(bytes)? };
+                ChangeKind::Put { key, item, before, tree_nodes }
             }
             gone @ (DELETED | EXPIRED) => {
                 let key = take_block(bytes)?;
@@ -254,9 +258,9 @@ fn take_block(bytes: &mut Bytes) -> Result<Bytes, BadChanges> {
     Ok(bytes.split_to(length))
 }
 
-fn put_pages(out: &mut BytesMut, pages: &[PageChange]) {
-    out.put_u32(u32::try_from(pages.len()).unwrap_or(u32::MAX));
-    for (number, content) in pages {
+fn put_tree_nodes(out: &mut BytesMut, tree_nodes: &[TreeNodeChange]) {
+    out.put_u32(u32::try_from(tree_nodes.len()).unwrap_or(u32::MAX));
+    for (number, content) in tree_nodes {
         out.put_u64(*number);
         out.put_u8(content.is_some().into());
         if let Some(content) = content {
@@ -265,9 +269,9 @@ fn put_pages(out: &mut BytesMut, pages: &[PageChange]) {
     }
 }
 
-fn take_pages(bytes: &mut Bytes) -> Result<Vec<PageChange>, BadChanges> {
+fn take_tree_nodes(bytes: &mut Bytes) -> Result<Vec<TreeNodeChange>, BadChanges> {
     let count = bytes.try_get_u32().ok().filter(|count| *count > 0).ok_or(BadChanges::Damaged)?;
-    let mut pages = Vec::new();
+    let mut tree_nodes = Vec::new();
     for _ in 0..count {
         let number = bytes.try_get_u64().map_err(|_| BadChanges::Damaged)?;
         let content = match bytes.try_get_u8() {
@@ -275,9 +279,9 @@ fn take_pages(bytes: &mut Bytes) -> Result<Vec<PageChange>, BadChanges> {
             Ok(1) => Some(take_block(bytes)?),
             _ => return Err(BadChanges::Damaged),
         };
-        pages.push((number, content));
+        tree_nodes.push((number, content));
     }
-    Ok(pages)
+    Ok(tree_nodes)
 }
 
 /// A change, with its position in the partition's history.
@@ -337,14 +341,14 @@ mod tests {
     fn every_kind() -> ChangeSet {
         let key = Bytes::from_static(b"k");
         let change = StoredChange::new;
-        let put = |item, before, pages| ChangeKind::Put { key: key.clone(), item, before, pages };
-        let pages = vec![(1, Some(Bytes::from_static(b"page"))), (2, None), (7, Some(Bytes::new()))];
+        let put = |item, before, tree_nodes| ChangeKind::Put { key: key.clone(), item, before, tree_nodes };
+        let tree_nodes = vec![(1, Some(Bytes::from_static(b"leaf"))), (2, None), (7, Some(Bytes::new()))];
         ChangeSet {
             clock_ms: 5,
             entry_end: 6,
             changes: vec![
                 change(1, put(item(1), None, Vec::new())),
-                change(2, put(item(2), Some(item(1)), pages)),
+                change(2, put(item(2), Some(item(1)), tree_nodes)),
                 change(3, ChangeKind::Removed { key: key.clone(), expired: false, before: Some(item(2)) }),
                 change(4, ChangeKind::Removed { key: key.clone(), expired: true, before: None }),
                 change(5, ChangeKind::Cleared),

@@ -8,7 +8,8 @@
 //! All numbers are varints. Two deltas in a row are again a delta.
 //!
 //! A replica applies the delta of an item at once, because the history, the indexes and scans need the value. That of
-//! a page goes into the database without a read. The database applies it when the page is read or compacted.
+//! a tree node goes into the database without a read. The database applies it when the tree node is read or
+//! compacted.
 
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
@@ -25,8 +26,9 @@ const SKIP_DIVISOR: usize = 16;
 const READ_COST_BYTES: usize = 96;
 /// A splice that changes the length moves the bytes after it. This many cost as much as one byte of a delta.
 const MOVED_BYTES_PER_COST: usize = 32;
-/// A larger page can be in a blob file. A small compaction would rewrite any number of those, and fill the disk.
-const MAX_PAGE_BYTES: usize = 2 << 10;
+/// A larger tree node can be in a blob file. A small compaction would rewrite any number of those, and fill
+/// the disk.
+const MAX_TREE_NODE_BYTES: usize = 2 << 10;
 
 #[derive(Debug, Default)]
 pub struct Delta {
@@ -64,14 +66,14 @@ impl Delta {
         self.encoded.into()
     }
 
-    /// The same for a page. None: the whole page is written.
+    /// The same for a tree node. None: the whole tree node is written.
     ///
     /// Each read applies all deltas since then. Nothing counts them, so a random number decides. On average, they
     /// cost as much as the record.
-    pub fn for_page(self, random: u64) -> Option<Bytes> {
+    pub fn for_tree_node(self, random: u64) -> Option<Bytes> {
         let cost = READ_COST_BYTES + self.encoded.len() + self.moved_bytes / MOVED_BYTES_PER_COST;
-        let writes_per_page = (self.record_bytes / cost).max(1) as u64;
-        (self.record_bytes <= MAX_PAGE_BYTES && !random.is_multiple_of(writes_per_page))
+        let writes_per_tree_node = (self.record_bytes / cost).max(1) as u64;
+        (self.record_bytes <= MAX_TREE_NODE_BYTES && !random.is_multiple_of(writes_per_tree_node))
             .then(|| self.into_bytes())
     }
 
@@ -98,10 +100,10 @@ pub fn apply(record: &[u8], deltas: &[&[u8]]) -> Option<Vec<u8>> {
     Some(changed)
 }
 
-/// The same in the database. After damage, the page is empty, which its reader reports. An error in a compaction would
-/// stop all tables.
-pub fn merge(page: Option<&[u8]>, deltas: &[&[u8]]) -> Vec<u8> {
-    page.and_then(|page| apply(page, deltas)).unwrap_or_default()
+/// The same in the database. After damage, the tree node is empty, which its reader reports. An error in a
+/// compaction would stop all tables.
+pub fn merge(tree_node: Option<&[u8]>, deltas: &[&[u8]]) -> Vec<u8> {
+    tree_node.and_then(|tree_node| apply(tree_node, deltas)).unwrap_or_default()
 }
 
 fn apply_one(record: &mut Vec<u8>, mut delta: &[u8]) -> Option<()> {
@@ -209,13 +211,13 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_page_is_written_again_sooner_if_its_deltas_cost_more() {
+    fn the_whole_tree_node_is_written_again_sooner_if_its_deltas_cost_more() {
         let deltas_between_records = |bytes, at| {
             let old = vec![0; bytes];
             let mut new = old.clone();
             new.insert(at, 1);
             (1..1_000)
-                .take_while(|random| Delta::between(&old, &new).unwrap().for_page(*random).is_some())
+                .take_while(|random| Delta::between(&old, &new).unwrap().for_tree_node(*random).is_some())
                 .count()
         };
         assert_eq!(deltas_between_records(100_000, 100_000), 0);

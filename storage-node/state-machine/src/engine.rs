@@ -25,7 +25,7 @@ pub struct Changes {
 pub enum Change {
     /// Sets the value of a key.
     Put(Bytes, Bytes),
-    /// Applies a [delta](crate::delta) to an existing page.
+    /// Applies a [delta](crate::delta) to an existing tree node.
     Delta(Bytes, Bytes),
     /// Deletes a key.
     Delete(Bytes),

@@ -14,21 +14,21 @@ use placement::{Bucket, BucketRange, PartitionId, TableId};
 use prost::Message;
 use proto::convert;
 use proto::v1::backup_change::Change;
-use proto::v1::{BackupChange, BackupPageChange, SavedHistory, TableRestore, TableSettings};
+use proto::v1::{BackupChange, BackupTreeNodeChange, SavedHistory, TableRestore, TableSettings};
 
 use crate::change::{ChangeKind, ChangeRef, ChangeSet};
 use crate::engine::{Changes, StateError, StateIterator, StateResult, StateView};
 use crate::item::StoredItem;
 use crate::keys::{self, GroupRecord};
-use crate::pages::PagesOf;
 use crate::partition::history::{effective_retention, has_continuous_backup};
 use crate::partition::restore::{RestoredItem, restored_item};
 use crate::partition::{Descriptor, Progress};
+use crate::tree_nodes::StoredTreeNodes;
 use crate::watch::interest::Interest;
 use crate::watch::reader::{HistoryError, read};
 use crate::watch::resume_token::RangePosition;
 
-/// The memory of a restored item or page in addition to its contents, which can be a few bytes.
+/// The memory of a restored item or tree node in addition to its contents, which can be a few bytes.
 pub const ITEM_OVERHEAD_BYTES: usize = 256;
 
 /// The changes of a partition that are not saved yet.
@@ -48,15 +48,15 @@ pub struct UnsavedChanges {
     is_ending: bool,
 }
 
-/// Changes that are restored together. Only the last one of each item and of each page counts.
+/// Changes that are restored together. Only the last one of each item and of each tree node counts.
 #[derive(Debug, Default)]
 pub struct RestoredChanges {
     /// The buckets whose earlier items are removed.
     cleared: BTreeSet<Bucket>,
     items: BTreeMap<(Bucket, Bytes), KeyChanges>,
     bytes: usize,
-    /// The number of all changes of pages that were added.
-    page_changes: usize,
+    /// The number of all changes of tree nodes that were added.
+    tree_node_changes: usize,
 }
 
 /// The result of the changes of a key. It does not depend on the earlier state, so changes can be restored
@@ -65,10 +65,10 @@ pub struct RestoredChanges {
 struct KeyChanges {
     /// The new item. None: the key is removed.
     item: Option<RestoredItem>,
-    /// The lowest page count after any of the changes. Earlier pages with higher numbers are dropped.
-    lowest_page_count: u64,
-    /// The new pages. None: the page is removed.
-    pages: BTreeMap<u64, Option<Bytes>>,
+    /// The lowest tree node count after any of the changes. Earlier tree nodes with higher numbers are dropped.
+    lowest_tree_node_count: u64,
+    /// The new tree nodes. None: the tree node is removed.
+    tree_nodes: BTreeMap<u64, Option<Bytes>>,
 }
 
 impl UnsavedChanges {
@@ -193,7 +193,7 @@ impl RestoredChanges {
                 // A copy, because the key shares the memory of its block.
                 let key = Bytes::copy_from_slice(&item.key);
                 let restored = restored_item(item, owned, bucket, restore.until_ms, restore);
-                self.set(bucket, key, restored, change.pages);
+                self.set(bucket, key, restored, change.tree_nodes);
             }
             Some(Change::Removed(key)) => {
                 self.bytes += key.len();
@@ -214,7 +214,7 @@ impl RestoredChanges {
 
     /// The approximate size in memory.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes + (self.items.len() + self.page_changes) * ITEM_OVERHEAD_BYTES
+        self.bytes + (self.items.len() + self.tree_node_changes) * ITEM_OVERHEAD_BYTES
     }
 
     /// Converts them to changes of the state. All earlier ones must have been written.
@@ -224,10 +224,10 @@ impl RestoredChanges {
         for bucket in &cleared {
             changes.delete_range(keys::data_of(table, BucketRange { first: *bucket, last: *bucket }));
         }
-        for ((bucket, key), KeyChanges { item, lowest_page_count, pages }) in items {
+        for ((bucket, key), KeyChanges { item, lowest_tree_node_count, tree_nodes }) in items {
             let record = keys::item(table, bucket, &key);
             let before = if cleared.contains(&bucket) { None } else { view.get(&record)? };
-            let stored_pages = PagesOf { table, bucket, key: &key };
+            let stored_tree_nodes = StoredTreeNodes { table, bucket, key: &key };
             if let Some(before) = before {
                 let before = StoredItem::decode(before).map_err(|why| {
                     let what = format!("a restored item in bucket {} of table {table}", bucket.0);
@@ -236,9 +236,9 @@ impl RestoredChanges {
                 if before.expires_at_ms > 0 {
                     changes.delete(keys::expiry(table, bucket, before.expires_at_ms, &key));
                 }
-                stored_pages.truncate(before.page_count(), lowest_page_count, &mut changes);
+                stored_tree_nodes.truncate(before.tree_node_count(), lowest_tree_node_count, &mut changes);
             }
-            pages.into_iter().for_each(|page| stored_pages.change(page, &mut changes));
+            tree_nodes.into_iter().for_each(|tree_node| stored_tree_nodes.change(tree_node, &mut changes));
             match item {
                 Some(item) => {
                     changes.put(item.key, item.value);
@@ -252,20 +252,27 @@ impl RestoredChanges {
         Ok(changes)
     }
 
-    /// Replaces or removes the item of a key, and changes its pages.
-    fn set(&mut self, bucket: Bucket, key: Bytes, item: Option<RestoredItem>, pages: Vec<BackupPageChange>) {
-        let (page_count, key_bytes) = (item.as_ref().map_or(0, |item| item.page_count), key.len());
-        let unchanged = KeyChanges { item: None, lowest_page_count: u64::MAX, pages: BTreeMap::new() };
+    /// Replaces or removes the item of a key, and changes its tree nodes.
+    fn set(
+        &mut self,
+        bucket: Bucket,
+        key: Bytes,
+        item: Option<RestoredItem>,
+        tree_nodes: Vec<BackupTreeNodeChange>,
+    ) {
+        let (tree_node_count, key_bytes) = (item.as_ref().map_or(0, |item| item.tree_node_count), key.len());
+        let unchanged =
+            KeyChanges { item: None, lowest_tree_node_count: u64::MAX, tree_nodes: BTreeMap::new() };
         let changed = self.items.entry((bucket, key)).or_insert(unchanged);
         changed.item = item;
-        changed.lowest_page_count = changed.lowest_page_count.min(page_count);
-        drop(changed.pages.split_off(&page_count.saturating_add(1)));
-        for BackupPageChange { number, content } in pages {
+        changed.lowest_tree_node_count = changed.lowest_tree_node_count.min(tree_node_count);
+        drop(changed.tree_nodes.split_off(&tree_node_count.saturating_add(1)));
+        for BackupTreeNodeChange { number, content } in tree_nodes {
             self.bytes += key_bytes + content.as_ref().map_or(0, Bytes::len);
-            self.page_changes += 1;
-            // A key outside of the restored range has no item, and so no pages.
-            if (1..=page_count).contains(&number) {
-                changed.pages.insert(number, content.as_deref().map(Bytes::copy_from_slice));
+            self.tree_node_changes += 1;
+            // A key outside of the restored range has no item, and so no tree nodes.
+            if (1..=tree_node_count).contains(&number) {
+                changed.tree_nodes.insert(number, content.as_deref().map(Bytes::copy_from_slice));
             }
         }
     }
@@ -336,9 +343,9 @@ fn current_changes(records: &dyn StateIterator, group: PartitionId) -> StateResu
 
 fn saved_change(seen: &ChangeRef) -> Option<BackupChange> {
     let stored = seen.change()?;
-    let (change, pages) = match &stored.kind {
-        ChangeKind::Put { key, item, pages, .. } => {
-            (Change::Put(item.clone().into_raw_item(key.clone(), 0)), pages.clone())
+    let (change, tree_nodes) = match &stored.kind {
+        ChangeKind::Put { key, item, tree_nodes, .. } => {
+            (Change::Put(item.clone().into_raw_item(key.clone(), 0)), tree_nodes.clone())
         }
         ChangeKind::Removed { key, .. } => (Change::Removed(key.clone()), Vec::new()),
         ChangeKind::Cleared => (Change::Cleared(true), Vec::new()),
@@ -349,11 +356,14 @@ fn saved_change(seen: &ChangeRef) -> Option<BackupChange> {
         clock_ms: seen.clock_ms(),
         revision: seen.revision(),
         change: Some(change),
-        pages: pages.into_iter().map(|(number, content)| BackupPageChange { number, content }).collect(),
+        tree_nodes: tree_nodes
+            .into_iter()
+            .map(|(number, content)| BackupTreeNodeChange { number, content })
+            .collect(),
     })
 }
 
 #[cfg(test)]
-mod page_tests;
-#[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tree_node_tests;

@@ -82,14 +82,14 @@ impl StoredItem {
         self.content.is_collection().then(|| Header::of(&self.value).unwrap_or_default())
     }
 
-    /// No page of the item has a higher number. 0 for a string.
-    pub fn page_count(&self) -> u64 {
-        self.collection().map_or(0, |header| header.page_count)
+    /// No tree node of the item has a higher number. 0 for a string.
+    pub fn tree_node_count(&self) -> u64 {
+        self.collection().map_or(0, |header| header.tree_node_count)
     }
 
     /// Whether it has other records, which must be deleted with it.
-    pub fn has_pages_or_deadline(&self) -> bool {
-        self.expires_at_ms > 0 || self.page_count() > 0
+    pub fn has_tree_nodes_or_deadline(&self) -> bool {
+        self.expires_at_ms > 0 || self.tree_node_count() > 0
     }
 
     /// The value as other APIs, indexes and filters see it. That of a collection is empty.

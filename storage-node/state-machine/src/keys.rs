@@ -10,7 +10,7 @@
 //!   changes        table │ bucket │ 3 │ last revision u64    changes of one entry to the bucket
 //!   index entry    table │ bucket │ 4 │ index u32 │ 1 │ value as `index::value` encodes it │ key
 //!   index claim    table │ bucket │ 4 │ index u32 │ 2 │ length u16 │ {tag} │ value      the owner's key
-//!   page           table │ bucket │ 5 │ length u32 │ key │ number u64                  a page of a collection
+//!   tree node      table │ bucket │ 5 │ length u32 │ key │ number u64                  of a collection
 //!
 //! reserved table 0, bucket 0
 //!   format         0 │ 0 │ 0
@@ -31,7 +31,7 @@ const ITEM: u8 = 1;
 const EXPIRY: u8 = 2;
 const CHANGES: u8 = 3;
 const INDEX: u8 = 4;
-const PAGE: u8 = 5;
+const TREE_NODE: u8 = 5;
 const INDEX_ENTRY: u8 = 1;
 const INDEX_CLAIM: u8 = 2;
 const RESERVED_TABLE: u32 = 0;
@@ -195,37 +195,37 @@ pub fn items_of(table: TableId, bucket: Bucket) -> KeyRange {
     }
 }
 
-/// A page of the collection under a key.
-pub fn page(table: TableId, bucket: Bucket, key: &[u8], number: u64) -> Bytes {
-    let mut out = head(table.0, bucket.0, PAGE, 4 + key.len() + 8);
+/// A tree node of the collection under a key.
+pub fn tree_node(table: TableId, bucket: Bucket, key: &[u8], number: u64) -> Bytes {
+    let mut out = head(table.0, bucket.0, TREE_NODE, 4 + key.len() + 8);
     out.put_u32(u32::try_from(key.len()).unwrap_or(u32::MAX));
     out.put_slice(key);
     out.put_u64(number);
     out.freeze()
 }
 
-/// Whether it is the key of a page.
-pub fn is_page(key: &[u8]) -> bool {
-    key.get(PREFIX_BYTES - 1) == Some(&PAGE)
+/// Whether it is the key of a tree node.
+pub fn is_tree_node(key: &[u8]) -> bool {
+    key.get(PREFIX_BYTES - 1) == Some(&TREE_NODE)
 }
 
-/// The user's key and the number in the key of a page.
-pub fn parse_page(page: &[u8]) -> Option<(&[u8], u64)> {
-    let (key, number) = page.get(PREFIX_BYTES + 4..)?.split_last_chunk()?;
-    is_page(page).then_some((key, u64::from_be_bytes(*number)))
+/// The user's key and the number in the key of a tree node.
+pub fn parse_tree_node(record: &[u8]) -> Option<(&[u8], u64)> {
+    let (key, number) = record.get(PREFIX_BYTES + 4..)?.split_last_chunk()?;
+    is_tree_node(record).then_some((key, u64::from_be_bytes(*number)))
 }
 
-/// The pages of a collection whose numbers are above `kept` and at most `last`.
-pub fn pages_between(table: TableId, bucket: Bucket, key: &[u8], kept: u64, last: u64) -> KeyRange {
-    let bound = |number: u64| page(table, bucket, key, number.saturating_add(1));
+/// The tree nodes of a collection whose numbers are above `kept` and at most `last`.
+pub fn tree_nodes_between(table: TableId, bucket: Bucket, key: &[u8], kept: u64, last: u64) -> KeyRange {
+    let bound = |number: u64| tree_node(table, bucket, key, number.saturating_add(1));
     KeyRange { start: bound(kept), end: bound(last) }
 }
 
-/// All pages of a bucket.
-pub fn pages_of(table: TableId, bucket: Bucket) -> KeyRange {
+/// All tree nodes of a bucket.
+pub fn tree_nodes_of(table: TableId, bucket: Bucket) -> KeyRange {
     KeyRange {
-        start: head(table.0, bucket.0, PAGE, 0).freeze(),
-        end: head(table.0, bucket.0, PAGE + 1, 0).freeze(),
+        start: head(table.0, bucket.0, TREE_NODE, 0).freeze(),
+        end: head(table.0, bucket.0, TREE_NODE + 1, 0).freeze(),
     }
 }
 

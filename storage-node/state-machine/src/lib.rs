@@ -24,9 +24,9 @@ pub mod keys;
 pub mod membership;
 pub mod memory;
 pub mod meta;
-pub mod pages;
 pub mod partition;
 pub mod position;
+pub mod tree_nodes;
 pub mod watch;
 
 pub use position::LogPosition;

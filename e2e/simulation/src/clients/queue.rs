@@ -5,7 +5,7 @@
 //!                                 └─ LMOVE, BLMOVE ─▶ done
 //! ```
 //!
-//! With bursts, the first list gets pages and loses them again. Consumers also leave while they are blocked.
+//! With bursts, the first list gets tree nodes and loses them again. Consumers also leave while they are blocked.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,8 +29,8 @@ const CONSUMERS: u64 = 2;
 const MAX_BURST_COMMANDS: usize = 12;
 /// An element is its id, filled up with dots.
 const ELEMENT_BYTES: usize = 400;
-/// A list of this length needs several pages.
-const PAGED_LENGTH: i64 = 12;
+/// A list of this length needs several tree nodes.
+const LONG_LIST_LENGTH: i64 = 12;
 /// With sparse traffic, the longest pause of a producer, and of a consumer that has left.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(4);
 /// Half of the blocked consumers leave within this time.
@@ -164,7 +164,7 @@ impl<'a> Queue<'a> {
                     self.empty_reads.borrow_mut().push(began..=stage.now());
                     break;
                 }
-                Reply::Integer(PAGED_LENGTH..) => tracing::debug!("event: the queue has pages"),
+                Reply::Integer(LONG_LIST_LENGTH..) => tracing::debug!("event: the queue has tree nodes"),
                 _ => {}
             }
         }

@@ -39,7 +39,7 @@ fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_all_protocols
         protocols.flat_map(|name| ["complete", "cut"].map(|end| format!("a {name} pipeline is {end}")));
     let shared = ["Redis", "REST", "text"].map(|name| format!("a shared key over {name}"));
     let others = [
-        "the queue has pages",
+        "the queue has tree nodes",
         "a consumer has no reply",
         "a client has left",
         "WATCH has aborted a transaction",

@@ -16,7 +16,7 @@ use super::{Command, Generator, ReplyComparison, bits, hashes, lists, sets, sort
 const DATA_TYPES: &[DataType] =
     &[bits::BITS, hashes::HASHES, lists::LISTS, sets::SETS, sorted_sets::SORTED_SETS, streams::STREAMS];
 const KEYS_PER_TYPE: usize = 3;
-/// Enough for a collection of several pages.
+/// Enough for a collection of several tree nodes.
 const MAX_REPETITIONS: usize = 400;
 
 /// The commands of a data type.

@@ -94,7 +94,7 @@ impl Kind {
 }
 
 impl Size {
-    /// A collection that fits into its item, and one with about ten pages of 2 KiB.
+    /// A collection that fits into its item, and one with about ten tree nodes of 2 KiB.
     pub const ALL: [Self; 2] =
         [Self { max_elements: 8, element_bytes: 16 }, Self { max_elements: 50, element_bytes: 400 }];
 

@@ -1,4 +1,4 @@
-//! Random commands change collections with many pages. Each restore must have all their elements.
+//! Random commands change collections with many tree nodes. Each restore must have all their elements.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ async fn command(redis: &mut Connection, line: &str) -> anyhow::Result<Reply> {
     Ok(reply)
 }
 
-/// Adds about 20 KiB to a collection. A page has 2 KiB.
+/// Adds about 20 KiB to a collection. A tree node has 2 KiB.
 async fn add_elements(
     redis: &mut Connection,
     kind: &str,

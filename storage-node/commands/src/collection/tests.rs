@@ -5,8 +5,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::memory::MemoryStore;
-use crate::node::PAGE_BYTES;
 use crate::transcript::{check, words_of};
+use crate::tree_node::TREE_NODE_BYTES;
 use crate::{Error, Reply};
 
 static KEY: Bytes = Bytes::from_static(b"k");
@@ -71,33 +71,33 @@ fn change_tree(store: &mut MemoryStore, change: impl FnOnce(&mut Tree<'_, '_>)) 
     collection.save(&mut context).unwrap();
 }
 
-/// Checks that the stored pages are exactly the reachable ones. Returns the height of the tree.
-fn check_pages(store: &MemoryStore) -> u8 {
-    let mut unreached: BTreeSet<_> = store.pages.keys().map(|(_, number)| *number).collect();
+/// Checks that the stored tree nodes are exactly the reachable ones. Returns the height of the tree.
+fn check_tree_nodes(store: &MemoryStore) -> u8 {
+    let mut unreached: BTreeSet<_> = store.tree_nodes.keys().map(|(_, number)| *number).collect();
     let Some(item) = store.items.get(&KEY) else {
         assert!(unreached.is_empty());
         return 0;
     };
     let mut body = item.value.slice(HEADER_BYTES..);
-    let root = take_block(&mut body).and_then(|_| Node::decode(take_block(&mut body)?)).unwrap();
+    let root = take_block(&mut body).and_then(|_| TreeNode::decode(take_block(&mut body)?)).unwrap();
     let (header, height) = (Header::of(&item.value).unwrap(), root.height());
     assert_eq!(header.length, root.len());
     let mut nodes = vec![root];
     while let Some(node) = nodes.pop() {
         assert!(node.width() > 0);
-        assert!(!node.is_leaf() || node.width() == 1 || node.page().len() <= PAGE_BYTES);
+        assert!(!node.is_leaf() || node.width() == 1 || node.encoded().len() <= TREE_NODE_BYTES);
         for child in (0..node.lengths().len()).map(|at| node.child(at)) {
-            assert!(child.page <= header.page_count && unreached.remove(&child.page));
-            nodes.push(Node::decode(store.pages[&(KEY.clone(), child.page)].clone()).unwrap());
+            assert!(child.number <= header.tree_node_count && unreached.remove(&child.number));
+            nodes.push(TreeNode::decode(store.tree_nodes[&(KEY.clone(), child.number)].clone()).unwrap());
         }
     }
     assert_eq!(unreached, BTreeSet::new());
     height
 }
 
-/// Checks the pages and the entries, in both directions and by rank.
+/// Checks the tree nodes and the entries, in both directions and by rank.
 fn check_entries(store: &mut MemoryStore, expected: &[Entry]) {
-    check_pages(store);
+    check_tree_nodes(store);
     let mut context = context_of(store);
     let mut collection = Collection::open(&mut context, &KEY, Kind::Set).unwrap();
     let (mut tree, length) = (collection.tree(&mut context, 0), expected.len());
@@ -204,36 +204,44 @@ fn a_queue_does_not_grow_with_its_age() {
             store.run_line(&format!("{push} k {job}{round}"));
             if let Some(oldest) = usize::checked_sub(round, 700) {
                 assert_eq!(store.run_line(&format!("{pop} k")), Reply::bulk(format!("{job}{oldest}")));
-                assert!(store.pages.len() < 750, "{} pages in round {round}", store.pages.len());
+                assert!(
+                    store.tree_nodes.len() < 750,
+                    "{} tree nodes in round {round}",
+                    store.tree_nodes.len()
+                );
             }
         }
-        assert_eq!(check_pages(&store), 2);
+        assert_eq!(check_tree_nodes(&store), 2);
         store.run_line(&format!("{pop} k 699"));
-        assert!(store.pages.is_empty());
+        assert!(store.tree_nodes.is_empty());
     }
 }
 
 #[test]
-fn scattered_removals_merge_pages() {
+fn scattered_removals_merge_tree_nodes() {
     let mut store = MemoryStore::default();
     let (members, removed): (Vec<_>, _) =
         ((0..10_000).map(|number| format!("member-{number}")).collect(), 9_800);
     store.run_line(&format!("SADD k {}", members.join(" ")));
-    let pages_before = store.pages.len();
+    let tree_nodes_before = store.tree_nodes.len();
     check(&mut store, &format!("SREM k {} -> {removed}", members[..removed].join(" ")));
-    check_pages(&store);
-    assert!(store.pages.len() < pages_before / 10, "{} of {pages_before}", store.pages.len());
+    check_tree_nodes(&store);
+    assert!(
+        store.tree_nodes.len() < tree_nodes_before / 10,
+        "{} of {tree_nodes_before}",
+        store.tree_nodes.len()
+    );
 }
 
 #[test]
-fn a_search_notices_a_page_that_has_lost_entries() {
+fn a_search_notices_a_tree_node_that_has_lost_entries() {
     let mut intact = MemoryStore::default();
     let fields: Vec<_> = (0..12).map(|number| format!("{number} {}", "v".repeat(400))).collect();
     intact.run_line(&format!("HSET k {}", fields.join(" ")));
-    for (number, page) in &intact.pages {
+    for (number, tree_node) in &intact.tree_nodes {
         let mut store = intact.clone();
         // Only the height is left.
-        store.pages.insert(number.clone(), page.slice(..1));
+        store.tree_nodes.insert(number.clone(), tree_node.slice(..1));
         let get = |field| store.run(MemoryStore::environment(None), &words_of(&format!("HGET k {field}")));
         assert!((0..12).map(get).any(|reply| reply == Err(Error::Interrupted)));
     }
@@ -267,11 +275,11 @@ fn damage_causes_no_panic() {
         store.items.get_mut(&KEY).unwrap().value = value;
         drop(run(store));
     }
-    assert!(intact.pages.len() > 2);
-    for (number, page) in &intact.pages {
-        for bytes in damaged(page) {
-            let (mut store, is_truncated) = (intact.clone(), bytes.len() < page.len());
-            store.pages.insert(number.clone(), bytes);
+    assert!(intact.tree_nodes.len() > 2);
+    for (number, tree_node) in &intact.tree_nodes {
+        for bytes in damaged(tree_node) {
+            let (mut store, is_truncated) = (intact.clone(), bytes.len() < tree_node.len());
+            store.tree_nodes.insert(number.clone(), bytes);
             let [all, ..] = run(store);
             assert!(!is_truncated || all == Err(Error::Interrupted));
         }

@@ -5,17 +5,18 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use super::Entry;
-use crate::node::{MIN_PAGE_BYTES, Node, PAGE_BYTES};
-use crate::pages::Pages;
+use crate::tree_node::{MIN_TREE_NODE_BYTES, TREE_NODE_BYTES, TreeNode};
+use crate::tree_nodes::TreeNodes;
 use crate::{COPIED_BYTES_PER_WORK, Context, Error, Result, Store};
 
-/// The work of an insertion into pages that are loaded already.
+/// The work of an insertion into tree nodes that are loaded already.
 const INSERT_WORK_BYTES: usize = 256;
 
 /// A tree of a collection. It is ordered either by its keys, or only by rank: then all keys are empty.
+#[expect(clippy::struct_field_names, reason = "a node is a storage node")]
 pub struct Tree<'t, 'c> {
-    pub(super) root: &'t mut Node,
-    pub(super) pages: &'t mut Pages,
+    pub(super) root: &'t mut TreeNode,
+    pub(super) tree_nodes: &'t mut TreeNodes,
     pub(super) context: &'t mut Context<'c>,
 }
 
@@ -58,7 +59,7 @@ impl<'c> Tree<'_, 'c> {
             let at = node.child_with_key(key);
             rank += node.lengths()[..at].iter().sum::<u64>();
             let child = node.child(at);
-            node = self.pages.load_for_search(child, self.context.store)?;
+            node = self.tree_nodes.load_for_search(child, self.context.store)?;
         }
         Ok(match node.search(key) {
             Ok(at) => (rank + at as u64, Some(node.value(at))),
@@ -71,7 +72,7 @@ impl<'c> Tree<'_, 'c> {
         let mut node = &*self.root;
         while !node.is_leaf() {
             let child = node.child(child_with_rank(node, &mut rank));
-            node = self.pages.load(child, self.context.store)?;
+            node = self.tree_nodes.load(child, self.context.store)?;
         }
         Ok((rank < node.len()).then(|| node.entry(rank as usize)))
     }
@@ -87,14 +88,14 @@ impl<'c> Tree<'_, 'c> {
         Ok(entries)
     }
 
-    /// Visits the entries with these ranks, until the visitor breaks. Their pages do not stay in memory.
+    /// Visits the entries with these ranks, until the visitor breaks. Their tree nodes do not stay in memory.
     pub fn scan(
         &mut self,
         ranks: Range<u64>,
         reverse: bool,
         mut visit: impl FnMut(&mut Context<'c>, &Entry) -> Result<ControlFlow<()>>,
     ) -> Result<()> {
-        scan(self.root, ranks, reverse, self.pages, self.context, &mut visit).map(drop)
+        scan(self.root, ranks, reverse, self.tree_nodes, self.context, &mut visit).map(drop)
     }
 
     /// Sets the value of a key. Returns the previous one.
@@ -118,14 +119,14 @@ impl<'c> Tree<'_, 'c> {
 
     /// Removes the entries with these ranks. Only the leaves at both ends are read.
     pub fn remove_range(&mut self, ranks: Range<u64>) -> Result<()> {
-        remove(self.root, ranks, self.pages, self.context.store)?;
+        remove(self.root, ranks, self.tree_nodes, self.context.store)?;
         while !self.root.is_leaf() && self.root.width() == 1 {
             let only = self.root.child(0);
-            *self.root = self.pages.take(only, self.context.store)?;
-            self.pages.free(only.page);
+            *self.root = self.tree_nodes.take(only, self.context.store)?;
+            self.tree_nodes.free(only.number);
         }
         if self.root.width() == 0 {
-            *self.root = Node::default();
+            *self.root = TreeNode::default();
         }
         Ok(())
     }
@@ -133,26 +134,26 @@ impl<'c> Tree<'_, 'c> {
     fn write(&mut self, position: Position, entry: Entry) -> Result<Option<Bytes>> {
         // Keys and values have a few bytes in addition to those of the element.
         let limit = self.context.environment.max_value_bytes;
-        if entry.0.len() + entry.1.len() > limit + PAGE_BYTES {
+        if entry.0.len() + entry.1.len() > limit + TREE_NODE_BYTES {
             return Err(Error::over_limit(format!("an element has at most {limit} bytes")));
         }
         let bytes = entry.0.len() + entry.1.len();
         self.context.store.charge(INSERT_WORK_BYTES + bytes)?;
         self.context.hold(bytes)?;
-        let before = insert(self.root, position, &entry, self.pages, self.context.store)?;
+        let before = insert(self.root, position, &entry, self.tree_nodes, self.context.store)?;
         loop {
             let parts = self.root.split();
             if parts.is_empty() {
                 return Ok(before);
             }
-            *self.root = Node::above(self.pages.add(std::mem::take(self.root)));
-            add_children(self.root, 1, parts, self.pages);
+            *self.root = TreeNode::above(self.tree_nodes.add(std::mem::take(self.root)));
+            add_children(self.root, 1, parts, self.tree_nodes);
         }
     }
 }
 
 /// The index of the child that has a rank, or of the last one. The rank becomes that within the child.
-fn child_with_rank(node: &Node, rank: &mut u64) -> usize {
+fn child_with_rank(node: &TreeNode, rank: &mut u64) -> usize {
     let lengths = node.lengths();
     let mut at = 0;
     while at + 1 < lengths.len() && *rank >= lengths[at] {
@@ -163,7 +164,7 @@ fn child_with_rank(node: &Node, rank: &mut u64) -> usize {
 }
 
 /// The children that have some of these ranks, by index, with the ranks within them.
-fn children_with_ranks(node: &Node, ranks: &Range<u64>) -> Vec<(usize, Range<u64>)> {
+fn children_with_ranks(node: &TreeNode, ranks: &Range<u64>) -> Vec<(usize, Range<u64>)> {
     let mut first = 0;
     let within = node.lengths().iter().map(|length| {
         let within = ranks.start.saturating_sub(first)..ranks.end.saturating_sub(first).min(*length);
@@ -174,16 +175,16 @@ fn children_with_ranks(node: &Node, ranks: &Range<u64>) -> Vec<(usize, Range<u64
 }
 
 /// An inner node has none.
-fn entries_with_ranks(node: &Node, ranks: &Range<u64>) -> Range<usize> {
+fn entries_with_ranks(node: &TreeNode, ranks: &Range<u64>) -> Range<usize> {
     let end = if node.is_leaf() { ranks.end.min(node.len()) } else { 0 };
     ranks.start.min(end) as usize..end as usize
 }
 
 fn scan<'c>(
-    node: &Node,
+    node: &TreeNode,
     ranks: Range<u64>,
     reverse: bool,
-    pages: &Pages,
+    tree_nodes: &TreeNodes,
     context: &mut Context<'c>,
     visit: &mut Visitor<'_, 'c>,
 ) -> Result<ControlFlow<()>> {
@@ -196,9 +197,11 @@ fn scan<'c>(
     let mut children = children_with_ranks(node, &ranks).into_iter();
     while let Some((at, ranks)) = if reverse { children.next_back() } else { children.next() } {
         let child = node.child(at);
-        let flow = match pages.loaded(child) {
-            Some(loaded) => scan(loaded, ranks, reverse, pages, context, visit)?,
-            None => scan(&pages.read(child, context.store)?, ranks, reverse, pages, context, visit)?,
+        let flow = match tree_nodes.loaded(child) {
+            Some(loaded) => scan(loaded, ranks, reverse, tree_nodes, context, visit)?,
+            None => {
+                scan(&tree_nodes.read(child, context.store)?, ranks, reverse, tree_nodes, context, visit)?
+            }
         };
         if flow.is_break() {
             return Ok(flow);
@@ -208,10 +211,10 @@ fn scan<'c>(
 }
 
 fn insert(
-    node: &mut Node,
+    node: &mut TreeNode,
     mut position: Position,
     entry: &Entry,
-    pages: &mut Pages,
+    tree_nodes: &mut TreeNodes,
     store: &mut dyn Store,
 ) -> Result<Option<Bytes>> {
     charge_copy(node, store)?;
@@ -230,65 +233,75 @@ fn insert(
         Position::Rank(rank) => child_with_rank(node, rank),
     };
     let reference = node.child(at);
-    let mut child = pages.take(reference, store)?;
-    let before = insert(&mut child, position, entry, pages, store)?;
+    let mut child = tree_nodes.take(reference, store)?;
+    let before = insert(&mut child, position, entry, tree_nodes, store)?;
     let parts = child.split();
-    node.set_child(at, pages.put(reference.page, child));
-    add_children(node, at + 1, parts, pages);
+    node.set_child(at, tree_nodes.put(reference.number, child));
+    add_children(node, at + 1, parts, tree_nodes);
     Ok(before)
 }
 
-fn add_children(node: &mut Node, first: usize, parts: Vec<(Bytes, Node)>, pages: &mut Pages) {
+fn add_children(
+    node: &mut TreeNode,
+    first: usize,
+    parts: Vec<(Bytes, TreeNode)>,
+    tree_nodes: &mut TreeNodes,
+) {
     for (at, (separator, part)) in (first..).zip(parts) {
-        node.insert_child(at, &separator, pages.add(part));
+        node.insert_child(at, &separator, tree_nodes.add(part));
     }
 }
 
-fn remove(node: &mut Node, ranks: Range<u64>, pages: &mut Pages, store: &mut dyn Store) -> Result<()> {
+fn remove(
+    node: &mut TreeNode,
+    ranks: Range<u64>,
+    tree_nodes: &mut TreeNodes,
+    store: &mut dyn Store,
+) -> Result<()> {
     charge_copy(node, store)?;
     node.remove(entries_with_ranks(node, &ranks));
     // From the end, so that the indexes stay valid.
     for (at, ranks) in children_with_ranks(node, &ranks).into_iter().rev() {
         let reference = node.child(at);
         if ranks == (0..reference.len) {
-            pages.free_subtree(reference, store)?;
+            tree_nodes.free_subtree(reference, store)?;
             node.remove(at..at + 1);
             continue;
         }
-        let mut child = pages.take(reference, store)?;
-        remove(&mut child, ranks, pages, store)?;
+        let mut child = tree_nodes.take(reference, store)?;
+        remove(&mut child, ranks, tree_nodes, store)?;
         // The first child is not merged: a queue is about to empty it.
         if at > 0 {
-            merge_with_next(node, at, &mut child, pages, store)?;
+            merge_with_next(node, at, &mut child, tree_nodes, store)?;
         }
-        node.set_child(at, pages.put(reference.page, child));
+        node.set_child(at, tree_nodes.put(reference.number, child));
     }
     Ok(())
 }
 
-/// Merges a child with the next one, if it is small and both fit into a page.
+/// Merges a child with the next one, if it is small and both fit into one.
 fn merge_with_next(
-    node: &mut Node,
+    node: &mut TreeNode,
     at: usize,
-    child: &mut Node,
-    pages: &mut Pages,
+    child: &mut TreeNode,
+    tree_nodes: &mut TreeNodes,
     store: &mut dyn Store,
 ) -> Result<()> {
-    let bytes = child.page().len();
-    if bytes >= MIN_PAGE_BYTES || at + 1 == node.width() {
+    let bytes = child.encoded().len();
+    if bytes >= MIN_TREE_NODE_BYTES || at + 1 == node.width() {
         return Ok(());
     }
     let next = node.child(at + 1);
-    if bytes + pages.load(next, store)?.page().len() <= PAGE_BYTES {
-        child.merge(&node.key(at + 1), pages.take(next, store)?);
-        pages.free(next.page);
+    if bytes + tree_nodes.load(next, store)?.encoded().len() <= TREE_NODE_BYTES {
+        child.merge(&node.key(at + 1), tree_nodes.take(next, store)?);
+        tree_nodes.free(next.number);
         node.remove(at + 1..at + 2);
     }
     Ok(())
 }
 
 /// A node with a large element or separator is copied for each change.
-fn charge_copy(node: &Node, store: &mut dyn Store) -> Result<()> {
-    let bytes = node.page().len();
-    if bytes > PAGE_BYTES { store.charge(bytes / COPIED_BYTES_PER_WORK) } else { Ok(()) }
+fn charge_copy(node: &TreeNode, store: &mut dyn Store) -> Result<()> {
+    let bytes = node.encoded().len();
+    if bytes > TREE_NODE_BYTES { store.charge(bytes / COPIED_BYTES_PER_WORK) } else { Ok(()) }
 }

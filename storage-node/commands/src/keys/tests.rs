@@ -23,7 +23,7 @@ fn expire_has_conditions() {
 }
 
 #[test]
-fn copy_and_rename_take_the_pages_along() {
+fn copy_and_rename_take_the_tree_nodes_along() {
     let mut store = MemoryStore::default();
     for (key, length) in [("a", 2000), ("c", 5000)] {
         let elements: Vec<_> = (0..length).map(|number| number.to_string()).collect();
@@ -42,7 +42,7 @@ fn copy_and_rename_take_the_pages_along() {
         DEL a b -> 1
         SET c string -> OK";
     check(&mut store, transcript);
-    assert!(store.pages.is_empty());
+    assert!(store.tree_nodes.is_empty());
 }
 
 #[test]

@@ -30,14 +30,14 @@ const MAX_PENDING_ENTRIES: u64 = 1 << 22;
 pub struct StreamReader {
     version: u8,
     remaining_nodes: u64,
-    node: Node,
+    node: TreeNode,
     /// `None` until the ids after the last node have been read.
     remaining_groups: Option<u64>,
     group: Group,
 }
 
 #[derive(Debug, Default)]
-struct Node {
+struct TreeNode {
     base_id: u128,
     fields: Vec<Bytes>,
     entries: PackedWords,
@@ -57,7 +57,7 @@ struct Group {
 
 impl StreamReader {
     pub fn begin(input: &mut RdbInput<impl BufRead>, version: u8) -> io::Result<Self> {
-        let (node, group) = (Node::default(), Group::default());
+        let (node, group) = (TreeNode::default(), Group::default());
         Ok(Self { version, remaining_nodes: input.length()?, node, remaining_groups: None, group })
     }
 
@@ -68,7 +68,7 @@ impl StreamReader {
                 return Ok(Some(entry));
             }
             let Some(remaining) = self.remaining_nodes.checked_sub(1) else { break };
-            (self.remaining_nodes, self.node) = (remaining, Node::read(input)?);
+            (self.remaining_nodes, self.node) = (remaining, TreeNode::read(input)?);
         }
         let Some(groups) = self.remaining_groups else { return self.read_ids(input).map(Some) };
         if let Some(element) = self.group.next_element(input, self.version)? {
@@ -118,7 +118,7 @@ impl StreamReader {
     }
 }
 
-impl Node {
+impl TreeNode {
     fn read(input: &mut RdbInput<impl BufRead>) -> io::Result<Self> {
         let base_id = <[u8; 16]>::try_from(&input.word()?[..]).map_err(|_| damaged())?;
         let mut entries = PackedWords::open(Packing::Listpack, input.word()?)?;

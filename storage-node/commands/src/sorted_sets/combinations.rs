@@ -194,7 +194,7 @@ impl Input {
     }
 }
 
-/// The member in a key. It is a copy, so that it does not keep its whole page in memory.
+/// The member in a key. It is a copy, so that it does not keep its whole leaf in memory.
 fn copy_member(key: &Bytes) -> Bytes {
     Bytes::copy_from_slice(&member_of(key))
 }

@@ -131,5 +131,5 @@ fn one_member_among_50_000_costs_little() {
         assert!(store.work_bytes < 80_000, "{line}: {}", store.work_bytes);
     }
     check(&mut store, "ZREMRANGEBYRANK z 1 -1 -> 49997\nZRANGE z 0 -1 -> [m0]");
-    assert!(store.pages.is_empty());
+    assert!(store.tree_nodes.is_empty());
 }

@@ -246,7 +246,7 @@ impl Stream {
         ranks_of(&mut self.tree(context, tree), &prefix, ids)
     }
 
-    /// The pending entry with a rank. It counts towards the memory of the command, because its page stays loaded.
+    /// The pending entry with a rank. It counts towards the memory of the command, because its leaf stays loaded.
     pub fn pending_at(
         &mut self,
         context: &mut Context<'_>,

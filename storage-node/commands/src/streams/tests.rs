@@ -159,5 +159,5 @@ fn one_entry_among_50_000_pending_ones_costs_little() {
         assert!(store.work_bytes < 100_000, "{line}: {}", store.work_bytes);
     }
     check(&mut store, "XGROUP DESTROY s g -> 1\nXTRIM s MAXLEN 1 -> 50001");
-    assert!(store.pages.is_empty());
+    assert!(store.tree_nodes.is_empty());
 }

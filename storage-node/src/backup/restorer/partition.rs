@@ -53,14 +53,14 @@ struct OpenBucket {
     saved: BackupBucket,
     /// The restored time, by the clock of the partition.
     clock_ms: u64,
-    /// The number of items and pages that were read.
+    /// The number of items and tree nodes that were read.
     items: u64,
 }
 
 /// The records of the next items, or the next changes, in memory.
 #[derive(Default)]
 pub(super) struct Step {
-    /// The records of items and pages, and the entries of the expiry index.
+    /// The records of items and tree nodes, and the entries of the expiry index.
     records: Vec<(Bytes, Bytes)>,
     bytes: usize,
     /// In a restore test: the buckets that are complete after this step.
@@ -211,7 +211,7 @@ impl PartitionRestore {
         };
         let current = self.bucket.as_ref().map_or(0, |bucket| {
             let bytes = self.table.bytes_of(BucketRange { first: next, last: next });
-            share(bytes, bucket.items, bucket.saved.items.saturating_add(bucket.saved.pages))
+            share(bytes, bucket.items, bucket.saved.items.saturating_add(bucket.saved.tree_nodes))
         });
         complete + current
     }
@@ -239,9 +239,9 @@ impl PartitionRestore {
     }
 
     fn add(&mut self, items: Vec<Item>, clock_ms: u64, step: &mut Step) {
-        if let Some((key, page)) = items.last().map(Item::backup_position) {
+        if let Some((key, number)) = items.last().map(Item::backup_position) {
             // A copy, because the key shares the memory of its block.
-            self.position.after = Some((Bytes::copy_from_slice(key), page));
+            self.position.after = Some((Bytes::copy_from_slice(key), number));
         }
         let Target { owned, restore, .. } = &self.target;
         for item in items {
@@ -276,7 +276,7 @@ pub(super) fn count_items(
     Ok(count)
 }
 
-/// Compares a restored bucket with its entry in the backup. None: it has the same items and pages.
+/// Compares a restored bucket with its entry in the backup. None: it has the same items and tree nodes.
 fn difference(
     view: &dyn StateView,
     owned: Descriptor,

@@ -79,13 +79,17 @@ async fn a_crash_after_any_step_does_not_change_the_result() {
     let host = Host::start(1, &book).await;
     assert!(restore(&host, &backup, &map, usize::MAX).await);
     let expected = dump(&host);
-    let has_pages_or_deadlines =
-        GROUPS.map(|group| Progress::read(&*host.state, group).unwrap().has_pages_or_deadlines);
-    assert_eq!(has_pages_or_deadlines, [true, true], "one partition has the list, and the other one TTLs");
+    let has_tree_nodes_or_deadlines =
+        GROUPS.map(|group| Progress::read(&*host.state, group).unwrap().has_tree_nodes_or_deadlines);
+    assert_eq!(
+        has_tree_nodes_or_deadlines,
+        [true, true],
+        "one partition has the list, and the other one TTLs"
+    );
     host.stop().await;
     assert_eq!(expected.keys().filter(|key| keys::is_item(key)).count(), 65);
-    let pages = expected.keys().filter_map(|key| keys::parse_page(key));
-    assert!(pages.map(|(_, number)| number).eq([1, 2, 3, 5, 6]));
+    let tree_nodes = expected.keys().filter_map(|key| keys::parse_tree_node(key));
+    assert!(tree_nodes.map(|(_, number)| number).eq([1, 2, 3, 5, 6]));
     // Without a flush, the position is lost, but not the imported items.
     for is_flushed in [false, true] {
         for steps in 0.. {

@@ -15,7 +15,7 @@ use super::partition::PinnedPartition;
 use crate::backup::item::BucketScan;
 use crate::seams::threads;
 
-/// The size of the items and pages that are read at a time.
+/// The size of the items and tree nodes that are read at a time.
 const STEP_BYTES: usize = 1 << 20;
 
 /// Encodes the items of a file.

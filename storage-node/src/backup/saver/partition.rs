@@ -71,7 +71,7 @@ impl PinnedPartition {
         Descriptor { buckets: self.buckets, ..self.owned }
     }
 
-    /// The approximate size of the items and pages of a bucket.
+    /// The approximate size of the items and tree nodes of a bucket.
     pub fn approximate_bytes(&self, bucket: Bucket) -> u64 {
         let item_bytes = |bucket| self.state.approximate_bytes(&[keys::items_of(self.table, bucket)]);
         let share = || item_bytes(SHARED_BUCKET) / u64::from(self.owned.bucket_count.get());
@@ -80,7 +80,7 @@ impl PinnedPartition {
             (false, SHARED_BUCKET) => share(),
             (false, _) => share() + item_bytes(bucket),
         };
-        items + self.state.approximate_bytes(&[keys::pages_of(self.table, bucket)])
+        items + self.state.approximate_bytes(&[keys::tree_nodes_of(self.table, bucket)])
     }
 }
 

@@ -74,7 +74,7 @@ impl Group {
                 return Err(GroupError::Rejected("the partition is frozen, or an item is damaged"));
             }
         }
-        let horizon_ms = match self.applied.progress().has_pages_or_deadlines {
+        let horizon_ms = match self.applied.progress().has_tree_nodes_or_deadlines {
             true => now_ms.saturating_add(EXPIRY_HORIZON_MS),
             false => u64::MAX,
         };

@@ -145,7 +145,7 @@ fn a_flipped_bit_before_the_last_record_is_never_treated_as_a_torn_write() {
             }
         }
     }
-    // A page of zeros, as a disk may return for a lost page.
+    // Zeros, as a disk may return for lost sectors.
     let zeros = vec![0; 300];
     let damaged = fs::OpenOptions::new().write(true).open(&file).unwrap();
     damaged.write_all_at(&zeros, headers[10]).unwrap();
@@ -174,7 +174,7 @@ fn a_torn_last_record_is_cut_wherever_it_was_torn() {
 }
 
 #[test]
-fn a_last_record_with_pages_missing_in_its_middle_is_cut() {
+fn a_last_record_with_sectors_missing_in_its_middle_is_cut() {
     let (folder, file, count) = written((0..20).map(|_| 300).chain([100_000]));
     let damaged = fs::OpenOptions::new().write(true).open(&file).unwrap();
     damaged.write_all_at(&[0; 4096], 40_960).unwrap();

@@ -290,7 +290,7 @@ impl Writer {
     }
 
     fn write(&self, batch: &[Record]) {
-        // After a failed sync, the system may have dropped the pages that it could not write, and a
+        // After a failed sync, the system may have dropped the data that it could not write, and a
         // second sync would succeed without them. So nothing is retried: the next start reads what
         // is really on disk.
         let began = clock::now();

@@ -50,7 +50,7 @@ pub(crate) struct TestBackup {
 
 impl TestBackup {
     /// Saves 60 small items, a third of which expires, a bucket with several blocks, and a list
-    /// whose pages are in several blocks.
+    /// whose tree nodes are in several blocks.
     pub(crate) async fn write() -> Self {
         let mut items: Vec<Item> = (0..60)
             .map(|number| Item {
@@ -70,9 +70,9 @@ impl TestBackup {
         let header = [6_u64.to_be_bytes(), 900_u64.to_be_bytes()].concat().into();
         let content = ContentKind::List.into();
         items.push(Item { key: "list".into(), value: header, version: 100, content, ..Item::default() });
-        let page =
-            |number: u8| Item::backup_page("list".into(), number.into(), vec![number; 600 << 10].into());
-        items.extend([1, 2, 3, 5, 6].map(page));
+        let tree_node =
+            |number: u8| Item::backup_tree_node("list".into(), number.into(), vec![number; 600 << 10].into());
+        items.extend([1, 2, 3, 5, 6].map(tree_node));
         items.sort_by(|one, other| one.backup_position().cmp(&other.backup_position()));
 
         let store = tempfile::tempdir().unwrap();
@@ -193,7 +193,7 @@ async fn add_increment(catalog: &Catalog, number: u64, key: &'static str, value:
         clock_ms: UNTIL_MS,
         revision: SAVED_REVISION + number,
         change: Some(change),
-        pages: Vec::new(),
+        tree_nodes: Vec::new(),
     };
     let file = BackupFile {
         path: format!("changes/0/{number}"),

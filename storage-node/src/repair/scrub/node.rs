@@ -154,7 +154,7 @@ impl NodeScrub {
     }
 }
 
-/// Visits the keys of a group from `start` on: items, pages, indexes, history and its own records. Returns
+/// Visits the keys of a group from `start` on: items, tree nodes, indexes, history and its own records. Returns
 /// the start of the next range, which is empty at the end, and the size of this one.
 fn read_range(
     group: PartitionId,

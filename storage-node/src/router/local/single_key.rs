@@ -6,10 +6,11 @@ use bytes::Bytes;
 use state_machine::engine::{StateEngine, StateError, StateIterator, StateResult, StateView};
 use state_machine::keys::{self, KeyRange};
 
-/// The latest state, for a command that needs only one item and its pages. Everything else fails with `WouldBlock`.
+/// The latest state, for a command that needs only one item and its tree nodes. Everything else fails with
+/// `WouldBlock`.
 ///
-/// Pages change atomically with the version of their item. So a page belongs to the item that was read if that is
-/// unchanged afterwards.
+/// Tree nodes change atomically with the version of their item. So a tree node belongs to the item that was
+/// read if that is unchanged afterwards.
 pub struct SingleKey<'a> {
     engine: &'a dyn StateEngine,
     /// The key and the result of the first read.
@@ -45,11 +46,11 @@ impl StateView for SingleKey<'_> {
             let found = self.read(key)?;
             return Ok(self.item.get_or_init(|| (key.to_vec(), found)).1.clone());
         };
-        keys::parse_page(key)
+        keys::parse_tree_node(key)
             .filter(|(owner, _)| *owner == keys::user_key(item_key))
             .ok_or(StateError::WouldBlock)?;
-        let page = self.read(key)?;
-        if self.read(item_key)? == *item { Ok(page) } else { Err(StateError::WouldBlock) }
+        let tree_node = self.read(key)?;
+        if self.read(item_key)? == *item { Ok(tree_node) } else { Err(StateError::WouldBlock) }
     }
 
     fn iterate<'a>(&'a self, _range: &KeyRange, _reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
@@ -67,22 +68,22 @@ mod tests {
     use crate::storage::ReadCache;
 
     #[test]
-    fn a_page_is_returned_only_with_the_item_that_was_written_with_it() {
+    fn a_tree_node_is_returned_only_with_the_item_that_was_written_with_it() {
         let cache = ReadCache::of(MemoryState::new(), 1 << 20);
         let [item, other] = [b"a", b"b"].map(|key| keys::item(TableId(1), Bucket(2), key));
-        let page = keys::page(TableId(1), Bucket(2), b"a", 1);
+        let tree_node = keys::tree_node(TableId(1), Bucket(2), b"a", 1);
         let write = |version: &'static str| {
             let mut changes = Changes::default();
-            [&item, &page].into_iter().for_each(|key| changes.put(key.clone(), Bytes::from(version)));
+            [&item, &tree_node].into_iter().for_each(|key| changes.put(key.clone(), Bytes::from(version)));
             cache.write(changes).unwrap();
         };
         write("1");
         for (version, next) in [("1", "2"), ("2", "3")] {
             let view = SingleKey::new(&*cache);
-            assert_eq!([&item, &page].map(|key| view.get(key).unwrap().unwrap()), [version; 2]);
+            assert_eq!([&item, &tree_node].map(|key| view.get(key).unwrap().unwrap()), [version; 2]);
             assert!(matches!(view.get(&other), Err(StateError::WouldBlock)));
             write(next);
-            assert!(matches!(view.get(&page), Err(StateError::WouldBlock)));
+            assert!(matches!(view.get(&tree_node), Err(StateError::WouldBlock)));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The health of the cluster in one word. The status and the metric both take it from here.
 //!
-//! A problem becomes severe only if it lasts, so that a restart pages no one. The health has no such delay:
-//! it never contradicts the nodes and partitions that are shown beside it.
+//! A problem becomes severe only if it lasts, so that a restart alerts no one on call. The health has no such
+//! delay: it never contradicts the nodes and partitions that are shown beside it.
 
 use proto::v1::problem::{Kind, Severity};
 use proto::v1::status_response::Health;

@@ -21,7 +21,7 @@ use crate::delta;
 use crate::engine::{StateResult, StateView};
 use crate::item::{BadItem, StoredItem};
 use crate::keys;
-use crate::pages::PagesOf;
+use crate::tree_nodes::StoredTreeNodes;
 
 impl PartitionState {
     /// `last_effects` is the id of the effects that the previous entry has applied, or 0. None: this program does
@@ -126,9 +126,10 @@ impl PartitionState {
             // The leader has got the same answer. It logs a rejected write only if that is a touch.
             let _ = self.indexes.replace(&replacement, &view)?;
         }
-        self.progress.has_pages_or_deadlines |= item.as_ref().is_some_and(StoredItem::has_pages_or_deadline);
-        if self.progress.has_pages_or_deadlines {
-            self.update_pages_and_deadline(&write, bucket, item.as_ref());
+        self.progress.has_tree_nodes_or_deadlines |=
+            item.as_ref().is_some_and(StoredItem::has_tree_nodes_or_deadline);
+        if self.progress.has_tree_nodes_or_deadlines {
+            self.update_tree_nodes_and_deadline(&write, bucket, item.as_ref());
         }
         if self.history.is_on() && (kind != Kind::Touch || self.history.records_renewals()) {
             self.record_change(&write, bucket, before, item.clone());
@@ -137,17 +138,26 @@ impl PartitionState {
         Ok(collection)
     }
 
-    fn update_pages_and_deadline(&mut self, write: &ItemWrite, bucket: Bucket, item: Option<&StoredItem>) {
+    fn update_tree_nodes_and_deadline(
+        &mut self,
+        write: &ItemWrite,
+        bucket: Bucket,
+        item: Option<&StoredItem>,
+    ) {
         let table = self.descriptor.table;
         let changes = self.overlay.records();
-        let pages = PagesOf { table, bucket, key: &write.key };
-        pages.truncate(write.replaced_page_count, item.map_or(0, StoredItem::page_count), changes);
-        for page in &write.pages {
-            match page.content.clone() {
-                Some(delta) if page.is_delta => {
-                    changes.delta(keys::page(table, bucket, &write.key, page.number), delta);
+        let tree_nodes = StoredTreeNodes { table, bucket, key: &write.key };
+        tree_nodes.truncate(
+            write.replaced_tree_node_count,
+            item.map_or(0, StoredItem::tree_node_count),
+            changes,
+        );
+        for tree_node in &write.tree_nodes {
+            match tree_node.content.clone() {
+                Some(delta) if tree_node.is_delta => {
+                    changes.delta(keys::tree_node(table, bucket, &write.key, tree_node.number), delta);
                 }
-                content => pages.change((page.number, content), changes),
+                content => tree_nodes.change((tree_node.number, content), changes),
             }
         }
         if write.expires_at_ms == write.replaced_expires_at_ms {
@@ -174,12 +184,12 @@ impl PartitionState {
             Kind::Expire => true,
             Kind::Put | Kind::Delete | Kind::Renew => !before.is_due(self.progress.clock_ms),
         });
-        // Only a continuous backup needs the pages.
-        let pages = write.pages.iter().filter(|_| self.history.records_renewals());
-        let pages = pages.map(|page| (page.number, page.content.clone())).collect();
+        // Only a continuous backup needs the tree nodes.
+        let tree_nodes = write.tree_nodes.iter().filter(|_| self.history.records_renewals());
+        let tree_nodes = tree_nodes.map(|tree_node| (tree_node.number, tree_node.content.clone())).collect();
         let key = write.key.clone();
         let kind = match item {
-            Some(item) => ChangeKind::Put { key, item, before, pages },
+            Some(item) => ChangeKind::Put { key, item, before, tree_nodes },
             None => ChangeKind::Removed { key, expired: write.kind() == Kind::Expire, before },
         };
         let redis_events = write.redis_events.clone();
@@ -197,8 +207,8 @@ impl PartitionState {
             }
             occupied.push(bucket);
             self.indexes.clear(bucket, &self.descriptor);
-            if self.progress.has_pages_or_deadlines {
-                self.overlay.records().delete_range(keys::pages_of(table, bucket));
+            if self.progress.has_tree_nodes_or_deadlines {
+                self.overlay.records().delete_range(keys::tree_nodes_of(table, bucket));
                 self.overlay.records().delete_range(keys::due_by(table, bucket, u64::MAX));
             }
         }

@@ -195,7 +195,7 @@ impl History {
             let (key, record) = (keys::changes(descriptor.table, bucket, last), set.encode());
             progress.history_bytes += (key.len() + record.len()) as u64;
             changes.put(key, record);
-            set.changes.iter_mut().for_each(StoredChange::drop_pages);
+            set.changes.iter_mut().for_each(StoredChange::drop_tree_nodes);
             self.feed_changes.push(FeedChanges { bucket, set: Arc::new(set) });
         }
         let mark = Mark { clock_ms, bytes: progress.history_bytes };

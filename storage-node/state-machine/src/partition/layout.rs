@@ -1,7 +1,8 @@
 //! Where the items of a partition are stored.
 //!
 //! A range over buckets needs a seek in each of them. So a table that stays in one partition stores all its items in
-//! its first bucket, in a single order. Pages, deadlines, indexes and the history stay in the bucket of their key.
+//! its first bucket, in a single order. Tree nodes, deadlines, indexes and the history stay in the bucket of
+//! their key.
 //!
 //! ```text
 //!   by bucket ─▶ moving ─▶ single order ─▶ moving ─▶ by bucket: the partition can be split

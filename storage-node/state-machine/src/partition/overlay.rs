@@ -17,7 +17,7 @@ use crate::keys;
 #[derive(Debug, Default)]
 pub struct Overlay {
     pending: HashMap<Bytes, Pending>,
-    /// Changes of pages and of the expiry index, in their order. Replicas never read those.
+    /// Changes of tree nodes and of the expiry index, in their order. Replicas never read those.
     records: Changes,
     bytes: usize,
     /// Buckets whose stored items are all deleted.
@@ -78,7 +78,7 @@ impl Overlay {
         self.pending.insert(key, Pending { bucket, item });
     }
 
-    /// The pending changes of pages and of the expiry index.
+    /// The pending changes of tree nodes and of the expiry index.
     pub fn records(&mut self) -> &mut Changes {
         &mut self.records
     }

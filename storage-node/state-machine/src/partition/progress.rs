@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! format u8 (1) │ applied? u8 │ term u64 │ index u64 │ clock u64 │ counter u64 │ session watermark u64
-//!               │ history from u64 │ history bytes u64 │ last effects u64 │ has pages or deadlines? u8
+//!               │ history from u64 │ history bytes u64 │ last effects u64 │ has tree nodes or deadlines? u8
 //!               │ last message u64 │ messages from u64
 //! ```
 
@@ -34,8 +34,9 @@ pub struct Progress {
     pub history_bytes: u64,
     /// The id of the effects in the last entry, if they were applied. Otherwise 0.
     pub last_effects: u64,
-    /// Whether an item has ever had pages or a deadline. Until then, a put need not read the item that it replaces.
-    pub has_pages_or_deadlines: bool,
+    /// Whether an item has ever had tree nodes or a deadline. Until then, a put need not read the item that
+    /// it replaces.
+    pub has_tree_nodes_or_deadlines: bool,
     /// The revision of the last published message.
     pub last_message: u64,
     /// The history has all messages after this revision, even if it keeps no changes.
@@ -64,7 +65,7 @@ impl Progress {
         self.counter = self.counter.max(other.counter);
         self.session_watermark_ms = self.session_watermark_ms.max(other.session_watermark_ms);
         self.history_bytes = self.history_bytes.saturating_add(other.history_bytes);
-        self.has_pages_or_deadlines |= other.has_pages_or_deadlines;
+        self.has_tree_nodes_or_deadlines |= other.has_tree_nodes_or_deadlines;
         self.last_message = self.last_message.max(other.last_message);
         self.messages_from = self.messages_from.max(other.messages_from);
     }
@@ -87,7 +88,7 @@ impl Progress {
         out.put_u64(self.history_from);
         out.put_u64(self.history_bytes);
         out.put_u64(self.last_effects);
-        out.put_u8(self.has_pages_or_deadlines.into());
+        out.put_u8(self.has_tree_nodes_or_deadlines.into());
         out.put_u64(self.last_message);
         out.put_u64(self.messages_from);
         out.freeze()
@@ -112,7 +113,7 @@ impl Progress {
             history_from: bytes.get_u64(),
             history_bytes: bytes.get_u64(),
             last_effects: bytes.get_u64(),
-            has_pages_or_deadlines: bytes.get_u8() != 0,
+            has_tree_nodes_or_deadlines: bytes.get_u8() != 0,
             last_message: bytes.get_u64(),
             messages_from: bytes.get_u64(),
         })
@@ -133,7 +134,7 @@ mod tests {
             history_from: 7,
             history_bytes: 8,
             last_effects: 9,
-            has_pages_or_deadlines: true,
+            has_tree_nodes_or_deadlines: true,
             last_message: 12,
             messages_from: 11,
         };

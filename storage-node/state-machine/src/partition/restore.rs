@@ -1,12 +1,12 @@
 //! The state with which a partition begins that is restored from a backup.
 //!
 //! ```text
-//!   item in the backup   ─▶ item record, entry of the expiry index     with a later deadline
-//!   page in the backup   ─▶ page record
-//!   after the last item  ─▶ progress, membership, descriptor           as after a split
+//!   item in the backup       ─▶ item record, entry of the expiry index     with a later deadline
+//!   tree node in the backup  ─▶ tree node record
+//!   after the last item      ─▶ progress, membership, descriptor           as after a split
 //!
 //!   marker until then:   format u8 (1) │ length u8 │ descriptor │ next bucket u16 │ is started? u8 │ after
-//!   after:               page u64 │ key                                only if the bucket is started
+//!   after:               tree node u64 │ key                           only if the bucket is started
 //! ```
 //!
 //! All bytes follow from the backup and from [`TableRestore`]. So all replicas begin with the same
@@ -26,7 +26,7 @@ use crate::keys::{self, GroupRecord};
 
 const FORMAT: u8 = 1;
 
-/// The records of a restored item or page.
+/// The records of a restored item or tree node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredItem {
     /// The key of the record.
@@ -35,8 +35,8 @@ pub struct RestoredItem {
     pub value: Bytes,
     /// The key of its entry in the expiry index; none: it does not expire.
     pub expiry: Option<Bytes>,
-    /// The page count of a collection. Otherwise 0.
-    pub page_count: u64,
+    /// The tree node count of a collection. Otherwise 0.
+    pub tree_node_count: u64,
 }
 
 /// The position of a restore. It is stored beside the data until the partition has all of it.
@@ -46,12 +46,12 @@ pub struct RestoreMarker {
     pub owned: Descriptor,
     /// The next bucket. All buckets before it are complete.
     pub bucket: Bucket,
-    /// The last restored key of this bucket, and its last restored page or 0; none: the bucket is not
+    /// The last restored key of this bucket, and its last restored tree node or 0; none: the bucket is not
     /// started.
     pub after: Option<(Bytes, u64)>,
 }
 
-/// Converts an item or a page of a bucket. `clock_ms` is the clock of the partition when it was saved. None:
+/// Converts an item or a tree node of a bucket. `clock_ms` is the clock of the partition when it was saved. None:
 /// it is a string that had expired by then, or the restore does not include its key. A restore test changes
 /// nothing, so that the records can be compared with the backup.
 pub fn restored_item(
@@ -65,9 +65,9 @@ pub fn restored_item(
     if !is_included {
         return None;
     }
-    if let Some(number) = item.backup_page_number() {
-        let key = keys::page(owned.table, bucket, &item.key, number);
-        return Some(RestoredItem { key, value: item.value, expiry: None, page_count: 0 });
+    if let Some(number) = item.backup_tree_node_number() {
+        let key = keys::tree_node(owned.table, bucket, &item.key, number);
+        return Some(RestoredItem { key, value: item.value, expiry: None, tree_node_count: 0 });
     }
     let (content, deadline_ms) = (item.content(), item.expires_at_ms.unwrap_or_default());
     let expires_at_ms = if deadline_ms == 0 || !restore.test.is_empty() {
@@ -76,14 +76,14 @@ pub fn restored_item(
         return None;
     } else {
         // The item keeps the time to live that it had at the moment of the backup. An expired collection
-        // is restored too, because a later change can extend its deadline and has only the changed pages.
+        // is restored too, because a later change can extend its deadline and has only the changed tree nodes.
         // Otherwise it is due from the start: no client sees it, and expiry removes it.
         restore.started_ms.saturating_add(deadline_ms.saturating_sub(clock_ms))
     };
     let expiry = (expires_at_ms > 0).then(|| keys::expiry(owned.table, bucket, expires_at_ms, &item.key));
     let key = keys::item(owned.table, bucket, &item.key);
     let stored = StoredItem { version: item.version, expires_at_ms, content, value: item.value };
-    Some(RestoredItem { key, value: stored.encode(), expiry, page_count: stored.page_count() })
+    Some(RestoredItem { key, value: stored.encode(), expiry, tree_node_count: stored.tree_node_count() })
 }
 
 /// The first records of a partition whose data is complete. `revision` is the greatest one of the
@@ -96,11 +96,11 @@ pub fn restored_group(
     revision: u64,
     restore: &TableRestore,
 ) -> StateResult<[(Bytes, Bytes); 3]> {
-    let mut has_pages_or_deadlines = false;
+    let mut has_tree_nodes_or_deadlines = false;
     for bucket in owned.buckets.iter() {
-        for range in [keys::pages_of(owned.table, bucket), keys::due_by(owned.table, bucket, u64::MAX)] {
-            has_pages_or_deadlines =
-                has_pages_or_deadlines || view.iterate(&range, false)?.current().is_some();
+        for range in [keys::tree_nodes_of(owned.table, bucket), keys::due_by(owned.table, bucket, u64::MAX)] {
+            has_tree_nodes_or_deadlines =
+                has_tree_nodes_or_deadlines || view.iterate(&range, false)?.current().is_some();
         }
     }
     let counter = version_floor(revision, restore.started_ms);
@@ -109,7 +109,7 @@ pub fn restored_group(
         counter,
         // The backup has no history.
         history_from: counter,
-        has_pages_or_deadlines,
+        has_tree_nodes_or_deadlines,
         ..Progress::default()
     };
     Ok(first_records(group, progress, owned, replicas))
@@ -145,8 +145,8 @@ impl RestoreMarker {
         out.put_slice(&owned);
         out.put_u16(self.bucket.0);
         out.put_u8(self.after.is_some().into());
-        if let Some((key, page)) = &self.after {
-            out.put_u64(*page);
+        if let Some((key, number)) = &self.after {
+            out.put_u64(*number);
             out.put_slice(key);
         }
         out.freeze()
@@ -166,8 +166,8 @@ impl RestoreMarker {
         let owned = Descriptor::decode(&bytes.split_to(length))?;
         let bucket = Bucket(bytes.try_get_u16().map_err(truncated)?);
         let is_started = bytes.try_get_u8().map_err(truncated)? != 0;
-        let page = is_started.then(|| bytes.try_get_u64()).transpose().map_err(truncated)?;
-        Ok(Self { owned, bucket, after: page.map(|page| (bytes, page)) })
+        let number = is_started.then(|| bytes.try_get_u64()).transpose().map_err(truncated)?;
+        Ok(Self { owned, bucket, after: number.map(|number| (bytes, number)) })
     }
 }
 

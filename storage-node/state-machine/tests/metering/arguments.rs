@@ -16,7 +16,7 @@ pub enum Shape {
     ManyElements,
     /// One element that stays in the root of its collection.
     LargeElements,
-    /// With a page for each element.
+    /// With a tree node for each element.
     LongKeys,
     /// Long keys with many index entries, and a history for watchers and backups.
     Indexed,

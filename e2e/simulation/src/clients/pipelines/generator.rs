@@ -47,7 +47,7 @@ const READS_OF_ALL: [&str; 8] = [
     "ZRANGE @sorted 0 -1 WITHSCORES",
     "XRANGE @stream - +",
 ];
-/// A few such values need several pages.
+/// A few such values need several tree nodes.
 const MAX_VALUE_BYTES: usize = 1_500;
 
 /// One or two commands. The number must be higher than in earlier calls.

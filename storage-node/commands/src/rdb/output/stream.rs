@@ -19,7 +19,7 @@ type Id = [u64; 2];
 pub struct StreamEncoder {
     nodes: Vec<u8>,
     node_count: u64,
-    node: Option<Node>,
+    node: Option<TreeNode>,
     length: u64,
     first_id: Option<Id>,
     last_id: Id,
@@ -28,7 +28,7 @@ pub struct StreamEncoder {
     groups: BTreeMap<Bytes, Group>,
 }
 
-struct Node {
+struct TreeNode {
     base_id: Id,
     /// Those of its first entry. Entries with the same fields do not repeat them.
     fields: Vec<Bytes>,
@@ -106,7 +106,7 @@ impl StreamEncoder {
         self.first_id.get_or_insert(id);
         self.last_id = id;
         let fields = pairs.iter().map(|[field, _]| field);
-        let node = self.node.get_or_insert_with(|| Node {
+        let node = self.node.get_or_insert_with(|| TreeNode {
             base_id: id,
             fields: fields.clone().cloned().collect(),
             count: 0,
@@ -133,7 +133,7 @@ impl StreamEncoder {
     }
 
     fn end_node(&mut self) {
-        let Some(Node { base_id, fields, count, entries }) = self.node.take() else { return };
+        let Some(TreeNode { base_id, fields, count, entries }) = self.node.take() else { return };
         let mut head = Listpack::default();
         [count, 0, fields.len()].into_iter().for_each(|number| head.integer(number as i64));
         fields.iter().for_each(|field| head.text(field));

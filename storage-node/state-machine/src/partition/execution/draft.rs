@@ -4,7 +4,7 @@
 //!   current unit ─ commit ─▶ next entry ─ take ─▶ entries in flight ─▶ pinned state
 //! ```
 //!
-//! A read looks at them in this order. A page that changes several times within an entry is logged once.
+//! A read looks at them in this order. A tree node that changes several times within an entry is logged once.
 //!
 //! A small change of a large record is logged as a [delta](crate::delta). The limits count whole records, so they do
 //! not depend on that choice.
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use placement::Bucket;
 use proto::v1::item_write::Kind;
 use proto::v1::{
-    ChannelMessage, Failure, ItemWrite, MessagePosition, MessageWrite, PageWrite, Reason, TableSettings,
+    ChannelMessage, Failure, ItemWrite, MessagePosition, MessageWrite, Reason, TableSettings, TreeNodeWrite,
 };
 
 use self::events::PendingEvents;
@@ -27,11 +27,11 @@ use super::meter::{Cost, Meter, Metered};
 use crate::delta::{Delta, MIN_RECORD_BYTES};
 use crate::item::StoredItem;
 use crate::json::tree::max_tree_bytes;
-use crate::pages::truncation_bytes;
 use crate::partition::history::{effective_retention, has_continuous_backup};
 use crate::partition::indexes::{Indexes, PartitionView, Replacement};
 use crate::partition::progress::Progress;
 use crate::partition::value_constraint::ValueConstraint;
+use crate::tree_nodes::truncation_bytes;
 
 mod events;
 mod growth;
@@ -41,18 +41,18 @@ mod items;
 pub(super) const LOOKUP_BYTES: usize = 512;
 /// The work of parsing one byte of JSON.
 pub(super) const JSON_WORK_PER_BYTE: usize = 4;
-const PAGE_OVERHEAD_BYTES: usize = 24;
+const TREE_NODE_OVERHEAD_BYTES: usize = 24;
 const MESSAGE_OVERHEAD_BYTES: usize = 96;
 /// A smaller value is logged again with a new deadline or a small change. That is cheaper than a read on each replica.
 const MIN_KEPT_VALUE_BYTES: usize = 1 << 10;
 
-/// The key of a collection, and the number of a page.
-type PageId = (Bytes, u64);
-type Pages = BTreeMap<PageId, PendingPage>;
+/// The key of a collection, and the number of a tree node.
+type TreeNodeId = (Bytes, u64);
+type TreeNodes = BTreeMap<TreeNodeId, PendingTreeNode>;
 
 #[derive(Debug)]
-struct PendingPage {
-    /// None: the page is removed.
+struct PendingTreeNode {
+    /// None: the tree node is removed.
     content: Option<Bytes>,
     /// The content before the first change, if the log may have a delta.
     base: Option<Bytes>,
@@ -66,19 +66,19 @@ pub(super) struct Draft {
     committed_counter: u64,
     constraint: Arc<ValueConstraint>,
     indexes: Indexes,
-    /// Whether the history has pages and touches.
+    /// Whether the history has tree nodes and touches.
     has_continuous_backup: bool,
     /// Whether the history has the replaced items.
     keeps_before: bool,
-    has_pages_or_deadlines: bool,
+    has_tree_nodes_or_deadlines: bool,
     pub items: Items,
     /// None: the partition is not watched.
     events: Option<PendingEvents>,
     /// Those of the next entry and of the current unit.
     pub messages: Vec<MessageWrite>,
-    unit_pages: Pages,
-    entry_pages: Pages,
-    pages_in_flight: HashMap<PageId, Option<Bytes>>,
+    unit_tree_nodes: TreeNodes,
+    entry_tree_nodes: TreeNodes,
+    tree_nodes_in_flight: HashMap<TreeNodeId, Option<Bytes>>,
     pub unit_size: EffectSize,
     /// Without the current unit.
     pub entry_size: EffectSize,
@@ -89,7 +89,7 @@ pub(super) struct Draft {
 pub struct EffectSize {
     /// The bytes in the log.
     pub logged: usize,
-    /// The bytes that follow from them: index entries, deletes of pages, and stored values that are copied.
+    /// The bytes that follow from them: index entries, deletes of tree nodes, and stored values that are copied.
     pub derived: usize,
 }
 
@@ -125,16 +125,16 @@ impl Draft {
             constraint,
             has_continuous_backup: retention.is_some() && settings.is_some_and(has_continuous_backup),
             keeps_before: retention.is_some_and(|retention| retention.before),
-            has_pages_or_deadlines: progress.has_pages_or_deadlines,
+            has_tree_nodes_or_deadlines: progress.has_tree_nodes_or_deadlines,
             indexes,
             items: Items::new(keeps),
             events: settings
                 .filter(|settings| retention.is_some() && !settings.unwatched)
                 .map(|_| PendingEvents::default()),
             messages: Vec::new(),
-            unit_pages: Pages::new(),
-            entry_pages: Pages::new(),
-            pages_in_flight: HashMap::new(),
+            unit_tree_nodes: TreeNodes::new(),
+            entry_tree_nodes: TreeNodes::new(),
+            tree_nodes_in_flight: HashMap::new(),
             unit_size: EffectSize::default(),
             entry_size: EffectSize::default(),
         }
@@ -142,13 +142,16 @@ impl Draft {
 
     /// Whether a write must know the item that it replaces. Otherwise a put reads nothing.
     pub fn needs_replaced_items(&self) -> bool {
-        self.has_pages_or_deadlines || self.keeps_before || self.indexes.has_active()
+        self.has_tree_nodes_or_deadlines || self.keeps_before || self.indexes.has_active()
     }
 
-    /// A page that has changed. The inner value is absent if it was removed.
-    pub fn page(&self, key: &Bytes, number: u64) -> Option<&Option<Bytes>> {
-        let page = (key.clone(), number);
-        self.unit_pages.get(&page).map(|page| &page.content).or_else(|| self.committed_page(&page))
+    /// A tree node that has changed. The inner value is absent if it was removed.
+    pub fn tree_node(&self, key: &Bytes, number: u64) -> Option<&Option<Bytes>> {
+        let id = (key.clone(), number);
+        self.unit_tree_nodes
+            .get(&id)
+            .map(|pending| &pending.content)
+            .or_else(|| self.committed_tree_node(&id))
     }
 
     /// Begins a unit.
@@ -162,15 +165,15 @@ impl Draft {
         self.indexes.commit();
         self.entry_size += std::mem::take(&mut self.unit_size);
         self.items.commit(&mut self.entry_size);
-        while let Some((page, content)) = self.unit_pages.pop_first() {
-            self.entry_size.logged -= insert_page(&mut self.entry_pages, page, content);
+        while let Some((id, content)) = self.unit_tree_nodes.pop_first() {
+            self.entry_size.logged -= insert_tree_node(&mut self.entry_tree_nodes, id, content);
         }
     }
 
     pub fn roll_back(&mut self) {
         self.indexes.roll_back();
         self.items.roll_back();
-        self.unit_pages.clear();
+        self.unit_tree_nodes.clear();
         self.unit_size = EffectSize::default();
         self.counter = self.committed_counter;
         let is_committed =
@@ -221,10 +224,10 @@ impl Draft {
             let replacement = Replacement { bucket: view.bucket_of(key), key, before, after: item.as_ref() };
             self.update_indexes(kind, &replacement, view, meter)?;
         }
-        let replaced_page_count = before.map_or(0, StoredItem::page_count);
-        let page_count = item.as_ref().map_or(0, StoredItem::page_count);
-        self.unit_size.derived += truncation_bytes(key, replaced_page_count, page_count);
-        self.has_pages_or_deadlines |= item.as_ref().is_some_and(StoredItem::has_pages_or_deadline);
+        let replaced_tree_node_count = before.map_or(0, StoredItem::tree_node_count);
+        let tree_node_count = item.as_ref().map_or(0, StoredItem::tree_node_count);
+        self.unit_size.derived += truncation_bytes(key, replaced_tree_node_count, tree_node_count);
+        self.has_tree_nodes_or_deadlines |= item.as_ref().is_some_and(StoredItem::has_tree_nodes_or_deadline);
         self.counter = revision;
         let is_copied = self.keeps_before || matches!(kind, Kind::Renew | Kind::Touch);
         let base =
@@ -237,7 +240,7 @@ impl Draft {
             key: key.clone(),
             revision,
             item,
-            replaced_page_count,
+            replaced_tree_node_count,
             replaced_expires_at_ms: before.map_or(0, |item| item.expires_at_ms),
             copied_bytes: before.filter(|_| is_copied).map_or(0, |item| item.value.len()),
             previous: None,
@@ -246,42 +249,52 @@ impl Draft {
         Ok(())
     }
 
-    pub fn write_page(&mut self, key: &Bytes, number: u64, content: Option<Bytes>, before: Option<Bytes>) {
+    pub fn write_tree_node(
+        &mut self,
+        key: &Bytes,
+        number: u64,
+        content: Option<Bytes>,
+        before: Option<Bytes>,
+    ) {
         let base = base_for(before.filter(|_| !self.has_continuous_backup).as_ref(), content.as_ref());
-        self.unit_size.logged += page_bytes(key.len(), content.as_ref());
-        self.unit_size.logged -=
-            insert_page(&mut self.unit_pages, (key.clone(), number), PendingPage { content, base });
+        self.unit_size.logged += tree_node_bytes(key.len(), content.as_ref());
+        self.unit_size.logged -= insert_tree_node(
+            &mut self.unit_tree_nodes,
+            (key.clone(), number),
+            PendingTreeNode { content, base },
+        );
     }
 
-    /// The writes for the next entry. The last put of a collection has its pages.
+    /// The writes for the next entry. The last put of a collection has its tree nodes.
     pub fn take_entry(&mut self, random: &dyn Fn() -> u64) -> Vec<ItemWrite> {
         let pending = self.items.take_entry();
-        // Replicas drop the old pages of these keys before they get the new ones.
+        // Replicas drop the old tree nodes of these keys before they get the new ones.
         let truncated: BTreeSet<&Bytes> = pending
             .iter()
             .flatten()
-            .filter(|write| write.page_count() < write.replaced_page_count)
+            .filter(|write| write.tree_node_count() < write.replaced_tree_node_count)
             .map(|write| &write.key)
             .collect();
         let mut writes = Vec::with_capacity(pending.len());
         for write in pending.iter().rev().flatten() {
             let item = write.item.as_ref();
-            let mut pages = Vec::new();
-            if !write.keeps_value() && !self.entry_pages.is_empty() {
+            let mut tree_nodes = Vec::new();
+            if !write.keeps_value() && !self.entry_tree_nodes.is_empty() {
                 let of_key = (write.key.clone(), 0)..=(write.key.clone(), u64::MAX);
-                let changed = self.entry_pages.extract_if(of_key, |_, _| true);
-                for (page, PendingPage { content, base }) in
-                    changed.filter(|(page, _)| page.1 <= write.page_count())
+                let changed = self.entry_tree_nodes.extract_if(of_key, |_, _| true);
+                for (id, PendingTreeNode { content, base }) in
+                    changed.filter(|(id, _)| id.1 <= write.tree_node_count())
                 {
                     let versions = base.filter(|_| !truncated.contains(&write.key)).zip(content.as_ref());
-                    let delta = versions.and_then(|(old, new)| Delta::between(&old, new)?.for_page(random()));
+                    let delta =
+                        versions.and_then(|(old, new)| Delta::between(&old, new)?.for_tree_node(random()));
                     let is_delta = delta.is_some();
-                    pages.push(PageWrite {
-                        number: page.1,
+                    tree_nodes.push(TreeNodeWrite {
+                        number: id.1,
                         content: delta.or_else(|| content.clone()),
                         is_delta,
                     });
-                    self.pages_in_flight.insert(page, content);
+                    self.tree_nodes_in_flight.insert(id, content);
                 }
             }
             let versions = write.base.as_ref().zip(item);
@@ -295,20 +308,23 @@ impl Draft {
                 value: delta.or_else(|| write.logged_value().cloned()).unwrap_or_default(),
                 content: item.map_or(0, |item| item.content.into()),
                 expires_at_ms: item.map_or(0, |item| item.expires_at_ms),
-                pages,
-                replaced_page_count: write.replaced_page_count,
+                tree_nodes,
+                replaced_tree_node_count: write.replaced_tree_node_count,
                 replaced_expires_at_ms: write.replaced_expires_at_ms,
                 redis_events: write.redis_events.clone(),
             });
         }
-        assert!(self.entry_pages.is_empty(), "a command that writes pages also sets their item");
+        assert!(self.entry_tree_nodes.is_empty(), "a command that writes tree nodes also sets their item");
         self.entry_size = EffectSize::default();
         writes.reverse();
         writes
     }
 
-    fn committed_page(&self, page: &PageId) -> Option<&Option<Bytes>> {
-        self.entry_pages.get(page).map(|page| &page.content).or_else(|| self.pages_in_flight.get(page))
+    fn committed_tree_node(&self, id: &TreeNodeId) -> Option<&Option<Bytes>> {
+        self.entry_tree_nodes
+            .get(id)
+            .map(|pending| &pending.content)
+            .or_else(|| self.tree_nodes_in_flight.get(id))
     }
 
     /// Checks a new value against the table's constraint. Returns how the put is logged.
@@ -390,18 +406,18 @@ fn base_for(old: Option<&Bytes>, new: Option<&Bytes>) -> Option<Bytes> {
 }
 
 /// Returns the size of the change that it replaces.
-fn insert_page(pages: &mut Pages, page: PageId, change: PendingPage) -> usize {
-    let Some(earlier) = pages.get_mut(&page) else {
-        pages.insert(page, change);
+fn insert_tree_node(tree_nodes: &mut TreeNodes, id: TreeNodeId, change: PendingTreeNode) -> usize {
+    let Some(earlier) = tree_nodes.get_mut(&id) else {
+        tree_nodes.insert(id, change);
         return 0;
     };
     earlier.base = base_for(earlier.base.as_ref(), change.content.as_ref());
-    page_bytes(page.0.len(), std::mem::replace(&mut earlier.content, change.content).as_ref())
+    tree_node_bytes(id.0.len(), std::mem::replace(&mut earlier.content, change.content).as_ref())
 }
 
-/// Each replica writes the key with each page.
-fn page_bytes(key_bytes: usize, content: Option<&Bytes>) -> usize {
-    PAGE_OVERHEAD_BYTES + key_bytes + content.map_or(0, Bytes::len)
+/// Each replica writes the key with each tree node.
+fn tree_node_bytes(key_bytes: usize, content: Option<&Bytes>) -> usize {
+    TREE_NODE_OVERHEAD_BYTES + key_bytes + content.map_or(0, Bytes::len)
 }
 
 fn collections_not_allowed() -> Failure {

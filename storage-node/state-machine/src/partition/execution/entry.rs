@@ -190,7 +190,7 @@ impl EntryBuilder<'_> {
             self.writer.cost.work_bytes += LOOKUP_BYTES;
             let others = || {
                 [
-                    keys::pages_of(table, bucket),
+                    keys::tree_nodes_of(table, bucket),
                     keys::indexes_of(table, bucket),
                     keys::due_by(table, bucket, u64::MAX),
                 ]

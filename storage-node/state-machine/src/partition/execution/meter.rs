@@ -20,8 +20,8 @@ pub const MAX_MEMORY_BYTES: usize = 64 << 20;
 /// The most bytes in the effects and the replies of a request. They must fit into one message between nodes,
 /// together with an entry of other requests.
 pub const MAX_WRITTEN_BYTES: usize = 17 << 20;
-/// No further write begins once replicas must derive this much: index entries, deletes of pages, and values that
-/// they copy. So a single item can always be deleted.
+/// No further write begins once replicas must derive this much: index entries, deletes of tree nodes, and
+/// values that they copy. So a single item can always be deleted.
 pub const MAX_DERIVED_BYTES: usize = 16 << 20;
 /// More memory needs [`Tier::Medium`].
 pub const MAX_SMALL_MEMORY_BYTES: usize = 4 << 20;

@@ -18,7 +18,7 @@ use crate::item::StoredItem;
 use crate::partition::operations::unsuitable;
 use crate::partition::patching::Patch;
 
-/// A patch mostly moves bytes, which is faster than decoding a page.
+/// A patch mostly moves bytes, which is faster than decoding a tree node.
 const PATCHED_BYTES_PER_WORK: usize = 4;
 
 impl NativeUnit<'_> {

@@ -235,20 +235,20 @@ impl Store for RedisStore<'_> {
         })
     }
 
-    /// A command finds pages only through their item, whose key was checked.
-    fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
-        self.with(|store| store.page(stored(key), number))
+    /// A command finds tree nodes only through their item, whose key was checked.
+    fn tree_node(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
+        self.with(|store| store.tree_node(stored(key), number))
     }
 
-    fn set_page(
+    fn set_tree_node(
         &mut self,
         key: &Bytes,
         number: u64,
-        page: Option<Bytes>,
+        content: Option<Bytes>,
         before: Option<Bytes>,
     ) -> Result<()> {
         self.check_key(key)?;
-        self.with(|store| store.set_page(stored(key), number, page, before))
+        self.with(|store| store.set_tree_node(stored(key), number, content, before))
     }
 
     /// Only the granted prefixes are read. Otherwise the limit on work would reveal other keys.

@@ -181,29 +181,34 @@ impl<'a> PartitionStore<'a> {
         self.check_output().map(|()| position)
     }
 
-    /// A page of a collection. It must exist.
-    pub fn page(&mut self, key: &Bytes, number: u64) -> Metered<Bytes> {
-        let page = match self.draft().and_then(|draft| draft.page(key, number)) {
+    /// A tree node of a collection. It must exist.
+    pub fn tree_node(&mut self, key: &Bytes, number: u64) -> Metered<Bytes> {
+        let tree_node = match self.draft().and_then(|draft| draft.tree_node(key, number)) {
             Some(pending) => pending.clone(),
             None => {
-                let record = keys::page(self.view.descriptor.table, self.view.bucket_of(key), key, number);
-                self.view.state.get(&record)?.map(|page| self.meter.track(page)).transpose()?
+                let record =
+                    keys::tree_node(self.view.descriptor.table, self.view.bucket_of(key), key, number);
+                self.view.state.get(&record)?.map(|tree_node| self.meter.track(tree_node)).transpose()?
             }
         };
-        let page = page.ok_or_else(|| self.damaged(key))?;
-        self.meter.charge(LOOKUP_BYTES + key.len() + page.len())?;
-        Ok(page)
+        let tree_node = tree_node.ok_or_else(|| self.damaged(key))?;
+        self.meter.charge(LOOKUP_BYTES + key.len() + tree_node.len())?;
+        Ok(tree_node)
     }
 
-    pub fn set_page(
+    pub fn set_tree_node(
         &mut self,
         key: &Bytes,
         number: u64,
-        page: Option<Bytes>,
+        content: Option<Bytes>,
         before: Option<Bytes>,
     ) -> Metered<()> {
-        self.meter.charge(LOOKUP_BYTES + key.len() + page.as_ref().map_or(0, Bytes::len))?;
-        self.writer.as_mut().ok_or(Interruption::NeedsWrite)?.draft.write_page(key, number, page, before);
+        self.meter.charge(LOOKUP_BYTES + key.len() + content.as_ref().map_or(0, Bytes::len))?;
+        self.writer
+            .as_mut()
+            .ok_or(Interruption::NeedsWrite)?
+            .draft
+            .write_tree_node(key, number, content, before);
         self.check_output()
     }
 
@@ -259,7 +264,7 @@ impl<'a> PartitionStore<'a> {
     pub fn damaged(&self, key: &[u8]) -> Stop {
         let what =
             format!("a collection in slot {} of table {}", Slot::of_key(key), self.view.descriptor.table);
-        StateError::Damaged { what, why: "a page is missing or invalid".to_owned() }.into()
+        StateError::Damaged { what, why: "a tree node is missing or invalid".to_owned() }.into()
     }
 
     fn draft(&self) -> Option<&Draft> {

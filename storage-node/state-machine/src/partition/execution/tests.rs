@@ -110,17 +110,18 @@ impl Leader {
         self.replica.entry(1, vec![LogCommand::Configure(Configure { settings }).into()]);
     }
 
-    fn stored_pages(&self) -> usize {
-        let (mut records, mut pages) = (self.replica.engine().iterate(&keys::all(), false).unwrap(), 0);
+    fn stored_tree_nodes(&self) -> usize {
+        let (mut records, mut tree_nodes) = (self.replica.engine().iterate(&keys::all(), false).unwrap(), 0);
         while let Some((key, _)) = records.current() {
-            pages += usize::from(keys::table_of(key).unwrap().0 > 0 && keys::parse_page(key).is_some());
+            tree_nodes +=
+                usize::from(keys::table_of(key).unwrap().0 > 0 && keys::parse_tree_node(key).is_some());
             records.advance().unwrap();
         }
-        pages
+        tree_nodes
     }
 }
 
-/// A list with pages.
+/// A list with tree nodes.
 fn large_push(key: &str, elements: usize) -> String {
     format!("RPUSH {key}{}", format!(" {}", "x".repeat(500)).repeat(elements))
 }
@@ -177,7 +178,7 @@ fn a_late_first_attempt_does_not_run_after_its_retry_found_nothing() {
 }
 
 #[test]
-fn no_way_of_replacing_a_collection_leaves_pages() {
+fn no_way_of_replacing_a_collection_leaves_tree_nodes() {
     let ways: [fn(&mut Leader); 7] = [
         |it| drop(it.run("DEL l")),
         |it| drop(it.run("SET l x")),
@@ -191,22 +192,22 @@ fn no_way_of_replacing_a_collection_leaves_pages() {
         let mut it = leader();
         it.run(&large_push("l", elements));
         it.run("PEXPIRE l 5000");
-        assert!(it.stored_pages() >= elements / 4);
+        assert!(it.stored_tree_nodes() >= elements / 4);
         it.replica.reload();
         way(&mut it);
-        assert_eq!(it.stored_pages(), 0);
+        assert_eq!(it.stored_tree_nodes(), 0);
     }
 }
 
 #[test]
-fn a_collection_that_is_recreated_within_an_entry_has_only_its_own_pages() {
+fn a_collection_that_is_recreated_within_an_entry_has_only_its_own_tree_nodes() {
     let (mut it, mut other) = (leader(), leader());
     it.run(&large_push("l", 200));
     it.run(&format!("RPOP l; DEL l; {}", large_push("l", 20)));
     other.run(&large_push("l", 20));
     assert_eq!(
-        (it.stored_pages(), it.run("LRANGE l 0 -1")),
-        (other.stored_pages(), other.run("LRANGE l 0 -1"))
+        (it.stored_tree_nodes(), it.run("LRANGE l 0 -1")),
+        (other.stored_tree_nodes(), other.run("LRANGE l 0 -1"))
     );
 }
 

@@ -88,13 +88,13 @@ fn expired_items_and_keys_outside_of_the_range_are_left_out() {
 }
 
 #[test]
-fn a_partition_has_pages_only_if_one_is_in_the_restored_range() {
-    for (restore, has_pages_or_deadlines) in [(restore("", ""), true), (restore("l", ""), false)] {
+fn a_partition_has_tree_nodes_only_if_one_is_in_the_restored_range() {
+    for (restore, has_tree_nodes_or_deadlines) in [(restore("", ""), true), (restore("l", ""), false)] {
         let (engine, mut changes) = (MemoryState::new(), Changes::default());
-        let page = Item::backup_page("k".into(), 7, "page".into());
-        if let Some(page) = restored_item(page, &owned(), Bucket(2), SAVED_MS, &restore) {
-            assert_eq!(page.key, keys::page(owned().table, Bucket(2), b"k", 7));
-            changes.put(page.key, page.value);
+        let tree_node = Item::backup_tree_node("k".into(), 7, "leaf".into());
+        if let Some(tree_node) = restored_item(tree_node, &owned(), Bucket(2), SAVED_MS, &restore) {
+            assert_eq!(tree_node.key, keys::tree_node(owned().table, Bucket(2), b"k", 7));
+            changes.put(tree_node.key, tree_node.value);
         }
         engine.write(changes).unwrap();
         let mut changes = Changes::default();
@@ -102,7 +102,10 @@ fn a_partition_has_pages_only_if_one_is_in_the_restored_range() {
             changes.put(key, value);
         }
         engine.write(changes).unwrap();
-        assert_eq!(Progress::read(&*engine, GROUP).unwrap().has_pages_or_deadlines, has_pages_or_deadlines);
+        assert_eq!(
+            Progress::read(&*engine, GROUP).unwrap().has_tree_nodes_or_deadlines,
+            has_tree_nodes_or_deadlines
+        );
     }
 }
 

@@ -12,12 +12,12 @@ use crate::partition::overlay::read_item;
 /// The size of a record without the key of its item and without its contents.
 const RECORD_OVERHEAD_BYTES: usize = 24;
 
-/// Further dropped pages are not read. A collection that can be renamed has fewer.
-const MAX_DROPPED_PAGES: usize = 1 << 16;
+/// Further dropped tree nodes are not read. A collection that can be renamed has fewer.
+const MAX_DROPPED_TREE_NODES: usize = 1 << 16;
 
 impl Draft {
-    /// The growth in bytes, which is negative if the data shrinks. Dropped pages count only until they make up for
-    /// the earlier growth.
+    /// The growth in bytes, which is negative if the data shrinks. Dropped tree nodes count only until they
+    /// make up for the earlier growth.
     pub fn growth(&self, view: ReadView<'_>, earlier_growth: usize, meter: &Meter) -> Metered<isize> {
         // The reads are not charged, so that a delete has the same limits as with space.
         meter.require(Tier::Thread)?;
@@ -30,32 +30,36 @@ impl Draft {
                 None => read_item(view.state, view.descriptor, view.bucket_of(key), key)?,
             };
             growth += item_bytes(key, write.item.as_ref()) - item_bytes(key, before.as_ref());
-            let old_count = before.as_ref().map_or(0, StoredItem::page_count);
-            let new_count = write.page_count();
-            for ((_, number), page) in self.unit_pages.range((key.clone(), 0)..=(key.clone(), new_count)) {
-                growth += record_bytes(key, page.content.as_deref());
+            let old_count = before.as_ref().map_or(0, StoredItem::tree_node_count);
+            let new_count = write.tree_node_count();
+            for ((_, number), tree_node) in
+                self.unit_tree_nodes.range((key.clone(), 0)..=(key.clone(), new_count))
+            {
+                growth += record_bytes(key, tree_node.content.as_deref());
                 if *number <= old_count {
-                    growth -= self.committed_page_bytes(key, *number, view)?;
+                    growth -= self.committed_tree_node_bytes(key, *number, view)?;
                 }
             }
             dropped.push((key, new_count + 1..=old_count));
         }
-        // The pages of a queue have the highest numbers, and the others no longer exist.
+        // The tree nodes of a queue have the highest numbers, and the others no longer exist.
         let dropped =
             dropped.into_iter().flat_map(|(key, numbers)| numbers.rev().map(move |number| (key, number)));
-        for (key, number) in dropped.take(MAX_DROPPED_PAGES) {
+        for (key, number) in dropped.take(MAX_DROPPED_TREE_NODES) {
             if growth + earlier_growth.cast_signed() <= 0 {
                 break;
             }
-            growth -= self.committed_page_bytes(key, number, view)?;
+            growth -= self.committed_tree_node_bytes(key, number, view)?;
         }
         Ok(growth)
     }
 
-    fn committed_page_bytes(&self, key: &Bytes, number: u64, view: ReadView<'_>) -> Metered<isize> {
-        let content = match self.committed_page(&(key.clone(), number)) {
+    fn committed_tree_node_bytes(&self, key: &Bytes, number: u64, view: ReadView<'_>) -> Metered<isize> {
+        let content = match self.committed_tree_node(&(key.clone(), number)) {
             Some(pending) => pending.clone(),
-            None => view.state.get(&keys::page(view.descriptor.table, view.bucket_of(key), key, number))?,
+            None => {
+                view.state.get(&keys::tree_node(view.descriptor.table, view.bucket_of(key), key, number))?
+            }
         };
         Ok(record_bytes(key, content.as_deref()))
     }

@@ -50,7 +50,7 @@ pub(in super::super) struct Write {
     pub item: Option<StoredItem>,
     /// The replaced value, if the log may have a delta.
     pub base: Option<Bytes>,
-    pub replaced_page_count: u64,
+    pub replaced_tree_node_count: u64,
     pub replaced_expires_at_ms: u64,
     /// The size of a stored value that replicas copy for this write.
     pub copied_bytes: usize,
@@ -135,7 +135,7 @@ impl Items {
             write.redis_events = Some(events::joined((replaced.kind, Some(earlier)), later));
         }
         write.base = super::base_for(replaced.base.as_ref(), write.logged_value());
-        write.replaced_page_count = replaced.replaced_page_count;
+        write.replaced_tree_node_count = replaced.replaced_tree_node_count;
         write.replaced_expires_at_ms = replaced.replaced_expires_at_ms;
         std::mem::swap(&mut write.copied_bytes, &mut replaced.copied_bytes);
         Some(replaced.size())
@@ -161,8 +161,8 @@ impl Write {
         matches!(self.kind, Kind::Renew | Kind::Touch)
     }
 
-    pub fn page_count(&self) -> u64 {
-        self.item.as_ref().map_or(0, StoredItem::page_count)
+    pub fn tree_node_count(&self) -> u64 {
+        self.item.as_ref().map_or(0, StoredItem::tree_node_count)
     }
 
     /// The value in the log, unless that has a delta.

@@ -96,7 +96,7 @@ fn published_messages_count_as_written_data() {
 }
 
 #[test]
-fn searches_in_a_large_set_keep_only_a_part_of_its_pages() {
+fn searches_in_a_large_set_keep_only_a_part_of_its_tree_nodes() {
     let mut it = leader();
     let members: Vec<_> = (0..300_000).map(|number| number.to_string()).collect();
     it.run(&format!("SADD s {}", members.join(" ")));

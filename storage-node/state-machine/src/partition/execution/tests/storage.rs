@@ -68,7 +68,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 1..60)
 }
 
-/// With continuous backup, all pages are logged as a whole.
+/// With continuous backup, all tree nodes are logged as a whole.
 fn settings(version: u64, backup: bool) -> TableSettings {
     let history = Some(HistorySettings { backup, ..HistorySettings::default() });
     TableSettings { version, unwatched: true, history, ..TableSettings::default() }
@@ -163,7 +163,7 @@ impl Leader {
 
 proptest! {
     #[test]
-    fn any_layout_with_deltas_equals_whole_pages_by_bucket(steps in steps()) {
+    fn any_layout_with_deltas_equals_whole_tree_nodes_by_bucket(steps in steps()) {
         let [mut tested, mut reference] = [leader(), leader()];
         tested.configure(settings(1, false));
         reference.configure(settings(1, true));

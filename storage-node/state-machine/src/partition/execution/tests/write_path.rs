@@ -69,7 +69,7 @@ fn a_new_ttl_does_not_log_a_large_value() {
     assert_eq!(it.run("STRLEN k; PTTL k"), ":100000 :500");
 }
 
-/// `K` stands for a key, `N` for a number, and `V` for a value of which two fill a page.
+/// `K` stands for a key, `N` for a number, and `V` for a value of which two fill a tree node.
 const LINES: [&str; 31] = [
     "HSET K N V",
     "HMSET K V N",
@@ -160,7 +160,7 @@ proptest! {
             let reads = [" a", " b"].map(|key| read.replace(" K", key)).join("; ");
             prop_assert_eq!(grouped.run(&reads), single.run(&reads));
         }
-        prop_assert_eq!(grouped.stored_pages(), single.stored_pages());
+        prop_assert_eq!(grouped.stored_tree_nodes(), single.stored_tree_nodes());
         prop_assert!(is_exact(grouped.replica.engine(), &grouped.replica.partition().descriptor).unwrap());
     }
 }

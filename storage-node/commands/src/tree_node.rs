@@ -5,9 +5,9 @@ use std::ops::Range;
 use bytes::{Buf, Bytes, BytesMut};
 
 /// A larger node is split. A larger element has a leaf to itself.
-pub(crate) const PAGE_BYTES: usize = 2048;
-/// A smaller node is merged with its neighbour, if both fit into a page.
-pub(crate) const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
+pub(crate) const TREE_NODE_BYTES: usize = 2048;
+/// A smaller node is merged with its neighbour, if both fit into one.
+pub(crate) const MIN_TREE_NODE_BYTES: usize = TREE_NODE_BYTES / 4;
 /// A node that is copied for a change gets this much room for further ones.
 const SPARE_BYTES: usize = 128;
 /// Few leaves have shorter entries on average, and few inner nodes shorter cells.
@@ -25,8 +25,8 @@ pub type Entry = (Bytes, Bytes);
 ///
 /// No key under a child is smaller than its separator, and all keys before it are. The first separator has no meaning.
 #[derive(Debug)]
-pub(crate) struct Node {
-    page: Bytes,
+pub(crate) struct TreeNode {
+    encoded: Bytes,
     /// Where each cell begins.
     offsets: Vec<u32>,
     /// The number of entries under each child. Empty in a leaf.
@@ -37,7 +37,7 @@ pub(crate) struct Node {
 /// The reference from an inner node to a subtree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Child {
-    pub page: u64,
+    pub number: u64,
     pub height: u8,
     /// The number of entries in the subtree.
     pub len: u64,
@@ -48,30 +48,35 @@ struct Varint {
     length: usize,
 }
 
-impl Default for Node {
+impl Default for TreeNode {
     fn default() -> Self {
-        Self { page: Bytes::from_static(&[0]), offsets: Vec::new(), lengths: Vec::new(), is_changed: false }
+        Self {
+            encoded: Bytes::from_static(&[0]),
+            offsets: Vec::new(),
+            lengths: Vec::new(),
+            is_changed: false,
+        }
     }
 }
 
-impl Node {
+impl TreeNode {
     /// An inner node with one child.
     pub fn above(child: Child) -> Self {
-        let mut node = Self { page: vec![child.height + 1].into(), ..Self::default() };
+        let mut node = Self { encoded: vec![child.height + 1].into(), ..Self::default() };
         node.insert_child(0, &[], child);
         node
     }
 
-    /// Finds the cells of a page. None: it is damaged.
-    pub fn decode(page: Bytes) -> Option<Self> {
-        let (&height, mut rest) = page.split_first()?;
+    /// Finds the cells of an encoded node. None: it is damaged.
+    pub fn decode(encoded: Bytes) -> Option<Self> {
+        let (&height, mut rest) = encoded.split_first()?;
         let capacity =
-            rest.len().min(PAGE_BYTES) / if height == 0 { SHORT_ENTRY_BYTES } else { SHORT_CELL_BYTES };
+            rest.len().min(TREE_NODE_BYTES) / if height == 0 { SHORT_ENTRY_BYTES } else { SHORT_CELL_BYTES };
         let mut offsets = Vec::with_capacity(capacity);
         let mut lengths = Vec::with_capacity(if height == 0 { 0 } else { capacity });
         let mut total = 0_u64;
         while !rest.is_empty() {
-            offsets.push(u32::try_from(page.len() - rest.len()).ok()?);
+            offsets.push(u32::try_from(encoded.len() - rest.len()).ok()?);
             take_slice(&mut rest)?;
             if height == 0 {
                 take_slice(&mut rest)?;
@@ -83,15 +88,15 @@ impl Node {
             }
         }
         (height == 0 || !offsets.is_empty() && total <= MAX_ENTRIES).then_some(Self {
-            page,
+            encoded,
             offsets,
             lengths,
             is_changed: false,
         })
     }
 
-    pub fn page(&self) -> &Bytes {
-        &self.page
+    pub fn encoded(&self) -> &Bytes {
+        &self.encoded
     }
 
     pub fn is_changed(&self) -> bool {
@@ -100,7 +105,7 @@ impl Node {
 
     /// 0 for a leaf.
     pub fn height(&self) -> u8 {
-        self.page[0]
+        self.encoded[0]
     }
 
     pub fn is_leaf(&self) -> bool {
@@ -122,7 +127,7 @@ impl Node {
         self.offsets.len()
     }
 
-    /// The memory of the node. The store counts that of its page.
+    /// The memory of the node. The store counts that of its encoding.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.offsets.capacity() * size_of::<u32>()
@@ -141,12 +146,12 @@ impl Node {
 
     /// The key of an entry, or the separator of a child.
     pub fn key(&self, at: usize) -> Bytes {
-        self.share(self.cell_at(self.offsets[at]).0)
+        self.slice_or_copy(self.cell_at(self.offsets[at]).0)
     }
 
     pub fn value(&self, at: usize) -> Bytes {
         let (_, mut rest) = self.cell_at(self.offsets[at]);
-        self.share(take_slice(&mut rest).expect("the cells of a node are complete"))
+        self.slice_or_copy(take_slice(&mut rest).expect("the cells of a node are complete"))
     }
 
     pub fn entry(&self, at: usize) -> Entry {
@@ -155,8 +160,8 @@ impl Node {
 
     pub fn child(&self, at: usize) -> Child {
         let (_, mut rest) = self.cell_at(self.offsets[at]);
-        let mut number = || take_varint(&mut rest).expect("the cells of a node are complete");
-        Child { len: number(), page: number(), height: self.height() - 1 }
+        let mut varint = || take_varint(&mut rest).expect("the cells of a node are complete");
+        Child { len: varint(), number: varint(), height: self.height() - 1 }
     }
 
     /// Replaces these cells of a leaf by one entry.
@@ -166,8 +171,8 @@ impl Node {
     }
 
     pub fn insert_child(&mut self, at: usize, separator: &[u8], child: Child) {
-        let [length, len, page] = [separator.len() as u64, child.len, child.page].map(Varint::of);
-        self.replace(at..at, &[length.as_slice(), separator, len.as_slice(), page.as_slice()]);
+        let [length, len, number] = [separator.len() as u64, child.len, child.number].map(Varint::of);
+        self.replace(at..at, &[length.as_slice(), separator, len.as_slice(), number.as_slice()]);
         self.lengths.insert(at, child.len);
     }
 
@@ -176,9 +181,9 @@ impl Node {
         if self.child(at) == child {
             return;
         }
-        let [len, page] = [child.len, child.page].map(Varint::of);
-        let after_separator = self.page.len() - self.cell_at(self.offsets[at]).1.len();
-        self.splice(after_separator, at + 1, &[len.as_slice(), page.as_slice()]);
+        let [len, number] = [child.len, child.number].map(Varint::of);
+        let after_separator = self.encoded.len() - self.cell_at(self.offsets[at]).1.len();
+        self.splice(after_separator, at + 1, &[len.as_slice(), number.as_slice()]);
         self.lengths[at] = child.len;
     }
 
@@ -192,18 +197,18 @@ impl Node {
         self.replace(cells, &[]);
     }
 
-    /// Splits the node until all parts fit into a page. Returns the parts after the first, with their separators.
+    /// Splits the node until no part is too large. Returns the parts after the first, with their separators.
     pub fn split(&mut self) -> Vec<(Bytes, Self)> {
         let min_width = if self.is_leaf() { 1 } else { 2 };
-        if self.page.len() <= PAGE_BYTES || self.width() < 2 * min_width {
+        if self.encoded.len() <= TREE_NODE_BYTES || self.width() < 2 * min_width {
             return Vec::new();
         }
-        let middle = self.offsets[1..].partition_point(|offset| *offset as usize <= self.page.len() / 2);
+        let middle = self.offsets[1..].partition_point(|offset| *offset as usize <= self.encoded.len() / 2);
         let middle = middle.clamp(min_width, self.width() - min_width);
         let [before, after] = [middle - 1, middle].map(|at| self.cell_at(self.offsets[at]).0);
         let separator =
             Bytes::copy_from_slice(if self.is_leaf() { shortest_separator(before, after) } else { after });
-        let mut right = Self::of_parts(&[&[self.height()], &self.page[self.offset(middle)..]]);
+        let mut right = Self::of_parts(&[&[self.height()], &self.encoded[self.offset(middle)..]]);
         right.set_first_separator(&[]);
         self.remove(middle..self.width());
 
@@ -217,7 +222,7 @@ impl Node {
     /// Appends the cells of the next node, which has this separator.
     pub fn merge(&mut self, separator: &[u8], mut next: Self) {
         next.set_first_separator(separator);
-        *self = Self::of_parts(&[&self.page, &next.page[FIRST_CELL_OFFSET..]]);
+        *self = Self::of_parts(&[&self.encoded, &next.encoded[FIRST_CELL_OFFSET..]]);
     }
 
     fn of_parts(parts: &[&[u8]]) -> Self {
@@ -235,21 +240,21 @@ impl Node {
 
     /// Where a cell begins, or where the last one ends.
     fn offset(&self, at: usize) -> usize {
-        self.offsets.get(at).map_or(self.page.len(), |offset| *offset as usize)
+        self.offsets.get(at).map_or(self.encoded.len(), |offset| *offset as usize)
     }
 
-    /// The key of a cell, and the rest of the page.
+    /// The key of a cell, and the bytes after it.
     fn cell_at(&self, offset: u32) -> (&[u8], &[u8]) {
-        let mut rest = &self.page[offset as usize..];
+        let mut rest = &self.encoded[offset as usize..];
         (take_slice(&mut rest).expect("the cells of a node are complete"), rest)
     }
 
-    /// A slice of a changed page would keep that version in memory, which no store counts.
-    fn share(&self, part: &[u8]) -> Bytes {
-        if self.is_changed && part.len() <= PAGE_BYTES {
+    /// A slice of a changed node would keep that version in memory, which no store counts.
+    fn slice_or_copy(&self, part: &[u8]) -> Bytes {
+        if self.is_changed && part.len() <= TREE_NODE_BYTES {
             Bytes::copy_from_slice(part)
         } else {
-            self.page.slice_ref(part)
+            self.encoded.slice_ref(part)
         }
     }
 
@@ -264,27 +269,27 @@ impl Node {
     fn splice(&mut self, start: usize, next_cell: usize, parts: &[&[u8]]) {
         let old_end = self.offset(next_cell);
         let new_end = start + parts.iter().map(|part| part.len()).sum::<usize>();
-        let old_length = self.page.len();
+        let old_length = self.encoded.len();
         let new_length = old_length - old_end + new_end;
-        let mut page = match std::mem::take(&mut self.page).try_into_mut() {
-            Ok(mut page) if (new_length..=2 * PAGE_BYTES).contains(&page.capacity()) => {
-                page.resize(old_length.max(new_length), 0);
-                page.copy_within(old_end..old_length, new_end);
-                page.truncate(new_length);
-                page
+        let mut encoded = match std::mem::take(&mut self.encoded).try_into_mut() {
+            Ok(mut encoded) if (new_length..=2 * TREE_NODE_BYTES).contains(&encoded.capacity()) => {
+                encoded.resize(old_length.max(new_length), 0);
+                encoded.copy_within(old_end..old_length, new_end);
+                encoded.truncate(new_length);
+                encoded
             }
             other => {
                 let old = other.map_or_else(|shared| shared, BytesMut::freeze);
-                let mut page = BytesMut::with_capacity(new_length + SPARE_BYTES);
-                page.extend_from_slice(&old[..start]);
-                page.resize(new_end, 0);
-                page.extend_from_slice(&old[old_end..]);
-                page
+                let mut encoded = BytesMut::with_capacity(new_length + SPARE_BYTES);
+                encoded.extend_from_slice(&old[..start]);
+                encoded.resize(new_end, 0);
+                encoded.extend_from_slice(&old[old_end..]);
+                encoded
             }
         };
         let mut position = start;
         for part in parts {
-            page[position..position + part.len()].copy_from_slice(part);
+            encoded[position..position + part.len()].copy_from_slice(part);
             position += part.len();
         }
         if new_end != old_end {
@@ -292,7 +297,7 @@ impl Node {
                 .iter_mut()
                 .for_each(|offset| *offset = *offset - old_end as u32 + new_end as u32);
         }
-        self.page = page.freeze();
+        self.encoded = encoded.freeze();
         self.is_changed = true;
     }
 }

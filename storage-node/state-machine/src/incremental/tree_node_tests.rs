@@ -1,4 +1,4 @@
-//! The pages of a collection are restored from its changes, however these are divided into steps.
+//! The tree nodes of a collection are restored from its changes, however these are divided into steps.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::*;
 use crate::change::StoredChange;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
-use crate::pages::PageChange;
 use crate::partition::ItemLayout;
+use crate::tree_nodes::TreeNodeChange;
 
 const TABLE: TableId = TableId(2);
 const BUCKET: Bucket = Bucket(0);
@@ -19,15 +19,15 @@ const KEY: Bytes = Bytes::from_static(b"list");
 const UNTIL_MS: u64 = 1_000;
 const STARTED_MS: u64 = 50_000;
 
-type Pages = BTreeMap<u64, Bytes>;
+type TreeNodes = BTreeMap<u64, Bytes>;
 
-fn put(page_count: u64, expires_at_ms: u64, pages: Vec<PageChange>) -> ChangeKind {
-    let value = [page_count.to_be_bytes(), 1_u64.to_be_bytes()].concat().into();
+fn put(tree_node_count: u64, expires_at_ms: u64, tree_nodes: Vec<TreeNodeChange>) -> ChangeKind {
+    let value = [tree_node_count.to_be_bytes(), 1_u64.to_be_bytes()].concat().into();
     let item = StoredItem { version: 1, expires_at_ms, content: ContentKind::List, value };
-    ChangeKind::Put { key: KEY, item, before: None, pages }
+    ChangeKind::Put { key: KEY, item, before: None, tree_nodes }
 }
 
-fn page(number: u64, content: &'static str) -> PageChange {
+fn tree_node(number: u64, content: &'static str) -> TreeNodeChange {
     (number, Some(content.into()))
 }
 
@@ -58,14 +58,14 @@ fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
     engine.write(restored.into_changes(engine, TABLE).unwrap()).unwrap();
 }
 
-fn stored_pages(engine: &MemoryState) -> Pages {
-    let (mut records, mut pages) =
-        (engine.iterate(&keys::pages_of(TABLE, BUCKET), false).unwrap(), Pages::new());
+fn stored_tree_nodes(engine: &MemoryState) -> TreeNodes {
+    let (mut records, mut tree_nodes) =
+        (engine.iterate(&keys::tree_nodes_of(TABLE, BUCKET), false).unwrap(), TreeNodes::new());
     while let Some((key, content)) = records.current() {
-        pages.insert(keys::parse_page(key).unwrap().1, Bytes::copy_from_slice(content));
+        tree_nodes.insert(keys::parse_tree_node(key).unwrap().1, Bytes::copy_from_slice(content));
         records.advance().unwrap();
     }
-    pages
+    tree_nodes
 }
 
 fn stored_deadline(engine: &MemoryState) -> Option<u64> {
@@ -74,47 +74,47 @@ fn stored_deadline(engine: &MemoryState) -> Option<u64> {
 }
 
 #[test]
-fn an_expired_collection_keeps_its_pages_for_a_later_renewal() {
+fn an_expired_collection_keeps_its_tree_nodes_for_a_later_renewal() {
     let engine = MemoryState::new();
-    restore(&engine, &[put(1, UNTIL_MS - 5, vec![page(1, "one")])], "");
+    restore(&engine, &[put(1, UNTIL_MS - 5, vec![tree_node(1, "one")])], "");
     assert_eq!(stored_deadline(&engine), Some(STARTED_MS), "it is due from the start");
     assert!(engine.get(&keys::expiry(TABLE, BUCKET, STARTED_MS, &KEY)).unwrap().is_some());
 
     restore(&engine, &[put(1, UNTIL_MS + 7, Vec::new())], "");
     assert_eq!(stored_deadline(&engine), Some(STARTED_MS + 7));
-    assert_eq!(stored_pages(&engine), Pages::from([(1, "one".into())]));
+    assert_eq!(stored_tree_nodes(&engine), TreeNodes::from([(1, "one".into())]));
     assert!(engine.get(&keys::expiry(TABLE, BUCKET, STARTED_MS, &KEY)).unwrap().is_none());
 }
 
 #[test]
-fn pages_stay_dropped_when_the_page_count_rises_again() {
+fn tree_nodes_stay_dropped_when_the_tree_node_count_rises_again() {
     let engine = MemoryState::new();
-    restore(&engine, &[put(3, 0, vec![page(1, "old"), page(2, "old"), page(3, "old")])], "");
-    restore(&engine, &[put(1, 0, Vec::new()), put(3, 0, vec![page(3, "new")])], "");
-    assert_eq!(stored_pages(&engine), Pages::from([(1, "old".into()), (3, "new".into())]));
+    restore(&engine, &[put(3, 0, vec![tree_node(1, "old"), tree_node(2, "old"), tree_node(3, "old")])], "");
+    restore(&engine, &[put(1, 0, Vec::new()), put(3, 0, vec![tree_node(3, "new")])], "");
+    assert_eq!(stored_tree_nodes(&engine), TreeNodes::from([(1, "old".into()), (3, "new".into())]));
 }
 
 #[test]
-fn a_collection_outside_of_the_range_leaves_no_pages() {
+fn a_collection_outside_of_the_range_leaves_no_tree_nodes() {
     let engine = MemoryState::new();
-    restore(&engine, &[put(1, 0, vec![page(1, "one")])], "m");
-    assert_eq!((stored_deadline(&engine), stored_pages(&engine)), (None, Pages::new()));
+    restore(&engine, &[put(1, 0, vec![tree_node(1, "one")])], "m");
+    assert_eq!((stored_deadline(&engine), stored_tree_nodes(&engine)), (None, TreeNodes::new()));
 }
 
 fn any_change() -> impl Strategy<Value = ChangeKind> {
     // The largest count makes a range deletion.
     let count = prop_oneof![9 => 0..8_u64, 1 => Just(1_000_u64)];
-    let pages = prop::collection::btree_map(1..8_u64, any::<Option<u8>>(), 0..5);
-    let collection = (count, pages, 0..2 * UNTIL_MS).prop_map(|(count, pages, expires_at_ms)| {
-        let pages = pages.into_iter().filter(|(number, _)| *number <= count);
-        let pages = pages.map(|(number, byte)| (number, byte.map(|byte| Bytes::from(vec![byte]))));
-        put(count, expires_at_ms, pages.collect())
+    let tree_nodes = prop::collection::btree_map(1..8_u64, any::<Option<u8>>(), 0..5);
+    let collection = (count, tree_nodes, 0..2 * UNTIL_MS).prop_map(|(count, tree_nodes, expires_at_ms)| {
+        let tree_nodes = tree_nodes.into_iter().filter(|(number, _)| *number <= count);
+        let tree_nodes = tree_nodes.map(|(number, byte)| (number, byte.map(|byte| Bytes::from(vec![byte]))));
+        put(count, expires_at_ms, tree_nodes.collect())
     });
     let item =
         StoredItem { version: 1, expires_at_ms: 0, content: ContentKind::Text, value: vec![1; 16].into() };
     prop_oneof![
         9 => collection,
-        1 => Just(ChangeKind::Put { key: KEY, item, before: None, pages: Vec::new() }),
+        1 => Just(ChangeKind::Put { key: KEY, item, before: None, tree_nodes: Vec::new() }),
         1 => Just(ChangeKind::Removed { key: KEY, expired: false, before: None }),
         1 => Just(ChangeKind::Cleared),
     ]
@@ -122,19 +122,19 @@ fn any_change() -> impl Strategy<Value = ChangeKind> {
 
 proptest! {
     #[test]
-    fn the_pages_do_not_depend_on_steps_or_crashes(
+    fn the_tree_nodes_do_not_depend_on_steps_or_crashes(
         changes in prop::collection::vec(any_change(), 1..20),
         step in 1..8_usize,
         before_crash in 0..20_usize,
     ) {
-        let mut expected = Pages::new();
+        let mut expected = TreeNodes::new();
         for change in &changes {
-            let ChangeKind::Put { item, pages, .. } = change else {
+            let ChangeKind::Put { item, tree_nodes, .. } = change else {
                 expected.clear();
                 continue;
             };
-            expected.retain(|number, _| *number <= item.page_count());
-            for (number, content) in pages.clone() {
+            expected.retain(|number, _| *number <= item.tree_node_count());
+            for (number, content) in tree_nodes.clone() {
                 expected.remove(&number);
                 expected.extend(content.map(|content| (number, content)));
             }
@@ -142,6 +142,6 @@ proptest! {
         let engine = MemoryState::new();
         restore(&engine, &changes[..before_crash.min(changes.len())], "");
         changes.chunks(step).for_each(|changes| restore(&engine, changes, ""));
-        prop_assert_eq!(stored_pages(&engine), expected);
+        prop_assert_eq!(stored_tree_nodes(&engine), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! The pages of collections, as replicas store them. Only the leader interprets them.
+//! The tree nodes of collections, as replicas store them. Only the leader interprets them.
 
 use bytes::Bytes;
 use placement::{Bucket, TableId};
@@ -6,38 +6,39 @@ use placement::{Bucket, TableId};
 use crate::engine::Changes;
 use crate::keys;
 
-/// Beyond this size of their deletes, pages are dropped by a range deletion. Those slow down all reads until they
-/// are compacted.
+/// Beyond this size of their deletes, tree nodes are dropped by a range deletion. Those slow down all reads
+/// until they are compacted.
 const MAX_SINGLE_DELETE_BYTES: usize = 32 << 10;
 /// The memory of a delete without its key.
 const DELETE_OVERHEAD_BYTES: usize = 96;
 
-/// The number of a page, and its new content. None: the page is removed.
-pub type PageChange = (u64, Option<Bytes>);
+/// The number of a tree node, and its new content. None: the tree node is removed.
+pub type TreeNodeChange = (u64, Option<Bytes>);
 
-/// The pages of the collection under a key.
+/// The tree nodes of the collection under a key.
 #[derive(Debug, Clone, Copy)]
-pub struct PagesOf<'a> {
+pub struct StoredTreeNodes<'a> {
     pub table: TableId,
     pub bucket: Bucket,
     pub key: &'a [u8],
 }
 
-impl PagesOf<'_> {
-    /// Drops the pages that are left over when an item with `old_count` pages is replaced by one with `new_count`.
+impl StoredTreeNodes<'_> {
+    /// Drops the tree nodes that are left over when an item with `old_count` tree nodes is replaced by one
+    /// with `new_count`.
     pub fn truncate(self, old_count: u64, new_count: u64, changes: &mut Changes) {
         let Self { table, bucket, key } = self;
         if single_delete_bytes(key, old_count, new_count) > MAX_SINGLE_DELETE_BYTES {
-            changes.delete_range(keys::pages_between(table, bucket, key, new_count, old_count));
+            changes.delete_range(keys::tree_nodes_between(table, bucket, key, new_count, old_count));
         } else {
             (new_count..old_count)
-                .for_each(|before| changes.delete(keys::page(table, bucket, key, before + 1)));
+                .for_each(|before| changes.delete(keys::tree_node(table, bucket, key, before + 1)));
         }
     }
 
-    /// Writes or removes a page.
-    pub fn change(self, (number, content): PageChange, changes: &mut Changes) {
-        let key = keys::page(self.table, self.bucket, self.key, number);
+    /// Writes or removes a tree node.
+    pub fn change(self, (number, content): TreeNodeChange, changes: &mut Changes) {
+        let key = keys::tree_node(self.table, self.bucket, self.key, number);
         match content {
             Some(content) => changes.put(key, content),
             None => changes.delete(key),
@@ -45,7 +46,8 @@ impl PagesOf<'_> {
     }
 }
 
-/// An upper bound for the changes of [`PagesOf::truncate`]. It also holds if a later write keeps more pages.
+/// An upper bound for the changes of [`StoredTreeNodes::truncate`]. It also holds if a later write keeps more
+/// tree nodes.
 pub fn truncation_bytes(key: &[u8], old_count: u64, new_count: u64) -> usize {
     single_delete_bytes(key, old_count, new_count).min(MAX_SINGLE_DELETE_BYTES)
 }
