@@ -115,11 +115,11 @@ impl Progress {
             }
             parts.push(format!("{}/s", show_bytes(bytes as u64)));
         }
-        if let (Some(share), Some(shared)) = (done.fraction, before.fraction) {
-            parts.push(format!("{:.0} %", 100.0 * share));
-            let advanced = share - shared;
+        if let (Some(fraction), Some(fraction_before)) = (done.fraction, before.fraction) {
+            parts.push(format!("{:.0} %", 100.0 * fraction));
+            let advanced = fraction - fraction_before;
             if advanced > 0.0 && seconds > 0.0 {
-                let left = (1.0 - share).max(0.0) * seconds / advanced;
+                let left = (1.0 - fraction).max(0.0) * seconds / advanced;
                 // A stalled transfer would otherwise give an estimate that a `Duration` cannot
                 // hold.
                 let left = Duration::from_secs(left.min(1e9) as u64);

@@ -4,7 +4,7 @@ apiVersion: kind.x-k8s.io/v1alpha4
 # Nodes read their zone from a label of their pod. Before Kubernetes 1.35, that needs this feature gate.
 featureGates: {PodTopologyLabelsAdmission: true}
 # Machines are reported as NotReady after 40 s, so that the operator acts first. The cluster need not
-# survive a crash of the host, so etcd does not sync. On a busy host, a leader would lose its lease and exit.
+# survive a crash of the host, so etcd does not sync. On a busy host, a leader would lose its Lease and exit.
 kubeadmConfigPatches:
 - |
   kind: ClusterConfiguration

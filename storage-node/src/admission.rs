@@ -18,7 +18,7 @@ use proto::{OperationKind, failure};
 
 pub use self::demand::Demand;
 use self::entry_slots::EntrySlots;
-use self::fair_share::{FairShare, Lease};
+use self::fair_share::{FairShare, Turn};
 use self::quotas::Quotas;
 pub use self::recent_writes::RecentWrites;
 use crate::memory::{Holder, Pools, Purpose, Reservation, UserId};
@@ -87,7 +87,7 @@ pub struct Permit {
 }
 
 /// A large request holds its turn until it is complete.
-pub type RequestTurn = Box<Lease<(UserId, Bytes)>>;
+pub type RequestTurn = Box<Turn<(UserId, Bytes)>>;
 
 impl Admission {
     pub fn new(access: Arc<AccessControl>, pools: Pools, metrics: &Metrics) -> Arc<Self> {

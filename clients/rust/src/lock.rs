@@ -61,7 +61,7 @@ pub struct LockOptions {
 #[derive(Debug)]
 #[must_use = "dropping a lock releases it"]
 pub struct Lock {
-    lease: Arc<Lease>,
+    state: Arc<LockState>,
     renewal: JoinHandle<()>,
     /// The lock may be dropped outside of its runtime.
     runtime: Handle,
@@ -71,7 +71,7 @@ pub struct Lock {
 
 /// What a lock shares with its renewal.
 #[derive(Debug)]
-struct Lease {
+struct LockState {
     table: Table,
     key: Bytes,
     token: u64,
@@ -125,17 +125,17 @@ impl Table {
 impl Lock {
     /// The fencing token. Each later holder of this lock has a greater one.
     pub fn token(&self) -> u64 {
-        self.lease.token
+        self.state.token
     }
 
     /// Whether the lock is still valid. A lost lock is never held again.
     pub fn is_held(&self) -> bool {
-        self.lease.renewed_at.borrow().is_some_and(|at| at.elapsed() < self.lease.ttl)
+        self.state.renewed_at.borrow().is_some_and(|at| at.elapsed() < self.state.ttl)
     }
 
     /// Completes when the lock is lost, released or dropped.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut renewed_at = self.lease.renewed_at.subscribe();
+        let mut renewed_at = self.state.renewed_at.subscribe();
         async move {
             // An error means that the lock was dropped.
             let _ = renewed_at.wait_for(Option::is_none).await;
@@ -145,7 +145,7 @@ impl Lock {
     /// The compare that holds as long as the cluster has this lock. Like all keys of a transaction, the
     /// lock's key must be in its slot.
     pub fn guard(&self) -> Compare {
-        Compare::version_equals(self.lease.key.clone(), self.lease.token)
+        Compare::version_equals(self.state.key.clone(), self.state.token)
     }
 
     /// Releases the lock. Returns whether this call has deleted its key: false if the lock has expired or
@@ -155,19 +155,19 @@ impl Lock {
         if self.is_released.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        let deleted = self.lease.delete().await?;
+        let deleted = self.state.delete().await?;
         self.is_released.store(true, Ordering::Relaxed);
         Ok(deleted)
     }
 
-    fn start(lease: Lease) -> Self {
-        let lease = Arc::new(lease);
-        let renewal = tokio::spawn(Arc::clone(&lease).renew_until_lost());
-        Self { lease, renewal, runtime: Handle::current(), is_released: AtomicBool::new(false) }
+    fn start(state: LockState) -> Self {
+        let state = Arc::new(state);
+        let renewal = tokio::spawn(Arc::clone(&state).renew_until_lost());
+        Self { state, renewal, runtime: Handle::current(), is_released: AtomicBool::new(false) }
     }
 
     fn stop(&self) {
-        self.lease.renewed_at.send_replace(None);
+        self.state.renewed_at.send_replace(None);
         self.renewal.abort();
     }
 }
@@ -176,14 +176,14 @@ impl Drop for Lock {
     fn drop(&mut self) {
         self.stop();
         if !*self.is_released.get_mut() {
-            let lease = Arc::clone(&self.lease);
+            let state = Arc::clone(&self.state);
             // If this fails, the key expires.
-            self.runtime.spawn(async move { lease.delete().await });
+            self.runtime.spawn(async move { state.delete().await });
         }
     }
 }
 
-impl Lease {
+impl LockState {
     async fn renew_until_lost(self: Arc<Self>) {
         while let Some(age) = self.age() {
             let renewal = async {
@@ -276,11 +276,12 @@ async fn put_if_absent(table: Table, key: Bytes, options: LockOptions) -> Result
     if !put.applied {
         return Ok(None);
     }
-    let lease = Lease { table, key, token: put.version, ttl, renewed_at: watch::Sender::new(Some(sent_at)) };
-    if sent_at.elapsed() >= lease.interval() {
+    let state =
+        LockState { table, key, token: put.version, ttl, renewed_at: watch::Sender::new(Some(sent_at)) };
+    if sent_at.elapsed() >= state.interval() {
         // The response was late, so the key may have expired already.
-        let Some(renewed_at) = lease.renew().await? else { return Ok(None) };
-        lease.renewed_at.send_replace(Some(renewed_at));
+        let Some(renewed_at) = state.renew().await? else { return Ok(None) };
+        state.renewed_at.send_replace(Some(renewed_at));
     }
-    Ok(Some(Lock::start(lease)))
+    Ok(Some(Lock::start(state)))
 }

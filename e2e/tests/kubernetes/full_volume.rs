@@ -25,9 +25,9 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     (storage.size, storage.max_size) = (ByteQuantity::from(BYTES), Some(ByteQuantity::from(MAX_BYTES)));
     storage.storage_class_name = Some("limited".to_owned());
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
-    let (pod, share) =
+    let (pod, replica_count) =
         until_every("all nodes have joined", POLL_INTERVAL, async || choose_node(&checker).await).await?;
-    await_replicas(&checker, &pod, share).await?;
+    await_replicas(&checker, &pod, replica_count).await?;
     let (volume, pods) = (stage.volume_of(&pod).await?, stage.pod_uids("orders").await?);
     let moves = async || {
         anyhow::Ok(checker.cluster().await?.moves.iter().filter(|order| order.moves_replica).count())
@@ -56,7 +56,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.log("the volume is nearly full, and writes continue");
 
     disk::clear(&volume)?;
-    await_replicas(&checker, &pod, share).await?;
+    await_replicas(&checker, &pod, replica_count).await?;
     stage.await_settled("orders").await?;
     ensure!(stage.pod_uids("orders").await? == pods, "a pod was replaced");
     let verdict = checker.finish_without_failures().await?;
@@ -74,9 +74,9 @@ async fn choose_node(checker: &WorkloadChecker) -> anyhow::Result<(String, usize
         zones.entry(node.zone).or_default().push(node.name);
     }
     let largest = zones.values().max_by_key(|names| names.len()).context("there is no node")?;
-    let share =
+    let replica_count =
         if zones.len() == REPLICAS { PARTITIONS / largest.len() } else { PARTITIONS * REPLICAS / NODES };
-    Ok((largest[0].clone(), share))
+    Ok((largest[0].clone(), replica_count))
 }
 
 /// Waits until the node has this many replicas of the table.

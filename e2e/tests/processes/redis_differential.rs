@@ -19,7 +19,7 @@ use rand::RngExt as _;
 const STEPS: u64 = 100_000;
 /// The default number of seeds, and the number of those that run at a time.
 const SEEDS: u8 = 4;
-/// The kinds of sequence, the first of their databases, and their share of the commands in percent.
+/// The kinds of sequence, the first of their databases, and their percentage of the commands.
 const SPREADS: [(Spread, u8, u64); 3] =
     [(Spread::OneSlot, 0, 40), (Spread::ManySlots, SEEDS, 15), (Spread::AnyKeys, 2 * SEEDS, 45)];
 /// The number of commands between two comparisons of the complete contents.

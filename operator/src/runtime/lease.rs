@@ -36,10 +36,10 @@ pub struct LeaderElection {
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseLost {
     /// Another replica holds the Lease.
-    #[error("the lease {name} is now held by {holder}")]
+    #[error("the Lease {name} is now held by {holder}")]
     Taken { name: String, holder: String },
     /// The Lease could not be renewed in time.
-    #[error("the lease {name} could not be renewed for {} s", RENEW_DEADLINE.as_secs())]
+    #[error("the Lease {name} could not be renewed for {} s", RENEW_DEADLINE.as_secs())]
     Unrenewed {
         name: String,
         /// The last error.
@@ -90,7 +90,7 @@ impl LeaderElection {
                     seen = Some((held, Instant::now()));
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, lease = self.name, "cannot read or acquire the lease"),
+                Err(error) => tracing::warn!(%error, lease = self.name, "cannot read or acquire the Lease"),
             }
             sleep(if seen.is_none() { RETRY_DELAY } else { RENEW_INTERVAL }).await;
         }
@@ -116,7 +116,7 @@ impl LeaderElection {
                     Ok(Err(error)) => error.into(),
                     Err(elapsed) => elapsed.into(),
                 };
-            tracing::warn!(%error, lease = self.name, "cannot renew the lease");
+            tracing::warn!(%error, lease = self.name, "cannot renew the Lease");
             pause = retry_delay(renewed.elapsed());
             if pause.is_zero() {
                 return LeaseLost::Unrenewed { name: self.name.clone(), source: error };
@@ -139,7 +139,7 @@ impl LeaderElection {
         };
         if let Err(error) = released.await {
             let error: kube::Error = error;
-            tracing::warn!(%error, lease = self.name, "cannot release the lease; it will expire");
+            tracing::warn!(%error, lease = self.name, "cannot release the Lease; it will expire");
         }
     }
 

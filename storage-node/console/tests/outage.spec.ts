@@ -53,7 +53,7 @@ test('with a killed node, the charts keep their history, and its page shows its 
     killNode(3);
     await expect(fact(page, 'Live')).toHaveText('2 of 3');
     await expect(page.getByRole('heading', { name: 'Capacity of 2 nodes' })).toBeVisible();
-    await expect(page.getByText('Incomplete: without the share of node-3')).toBeVisible();
+    await expect(page.getByText('Incomplete: without the metrics of node-3')).toBeVisible();
     await expect(chart(page, 'Throughput').getByRole('img', { name: /^Since .*node-3 is unreachable/ })).toBeVisible();
     await expect(lines).toHaveText([/node-1 [\d.]+\/s/, /node-2 [\d.]+\/s/, /node-3 –/]);
     const before = await readStepBefore(page, chart(page, 'Throughput'), killedAt);

@@ -32,8 +32,8 @@ pub struct MemoryReservation {
 
 impl ConnectionMemory {
     /// Creates the accounting for the connection that has this permit.
-    pub fn new(slot: ConnectionPermit) -> Self {
-        Self { client: Arc::clone(&slot.client), shared: Arc::new(Mutex::new((slot, 0))) }
+    pub fn new(permit: ConnectionPermit) -> Self {
+        Self { client: Arc::clone(&permit.client), shared: Arc::new(Mutex::new((permit, 0))) }
     }
 
     pub fn client(&self) -> &Arc<ClientConnection> {

@@ -135,9 +135,9 @@ async fn serve_until(
     };
     let allowed = Arc::new(allowed);
     let all = hosts::reject_unknown_hosts(all, &allowed);
-    let converse = move |stream, slot, stop| {
+    let handle = move |stream, permit, stop| {
         let shutdown = Shutdown { leaving: shutdown.leaving.child_token(), stop };
-        connection::serve(stream, slot, all.clone(), shutdown)
+        connection::serve(stream, permit, all.clone(), shutdown)
     };
     let (spare, reject, stopped) = (
         Arc::new(Semaphore::new(MAX_PROBES_OVER_LIMIT)),
@@ -152,7 +152,7 @@ async fn serve_until(
             .boxed(),
         Err(_) => reject(stream, client),
     };
-    let serving = connections::serve(listener, Protocol::Http, connections, refuse, stop, converse);
+    let serving = connections::serve(listener, Protocol::Http, connections, refuse, stop, handle);
     tokio::select! {
         () = serving => {}
         () = shutdown_timeout => {}

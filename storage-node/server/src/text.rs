@@ -70,9 +70,9 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let protocol = operations.protocol();
-    let run = move |stream, slot: ConnectionPermit, stop| {
-        let store = ClientStore::new(operations.clone(), Arc::clone(&slot.client));
-        Connection::new(stream, slot, rules, store).run(stop)
+    let run = move |stream, permit: ConnectionPermit, stop| {
+        let store = ClientStore::new(operations.clone(), Arc::clone(&permit.client));
+        Connection::new(stream, permit, rules, store).run(stop)
     };
     let reject = connections::reject_with(response::TOO_MANY_CONNECTIONS);
     connections::serve(listener, protocol, connections, reject, stop, run).await;

@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::fair_share::{FairShare, Lease};
+use super::fair_share::{FairShare, Turn};
 use crate::seams::clock;
 
 /// This many entries keep a thread busy, although each waits for disks.
@@ -43,7 +43,7 @@ pub struct EntrySlots {
 
 impl EntrySlots {
     /// Waits for a slot, behind the groups that came earlier. It is taken for at most `lifetime`.
-    pub async fn acquire(&self, threads: usize, round_trip: Duration, lifetime: Duration) -> Lease<()> {
+    pub async fn acquire(&self, threads: usize, round_trip: Duration, lifetime: Duration) -> Turn<()> {
         let began = clock::now();
         let for_network = (round_trip.as_micros() / ROUND_TRIP_PER_SLOT.as_micros()) as usize;
         let capacity = threads * SLOTS_PER_THREAD + for_network;

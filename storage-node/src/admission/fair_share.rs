@@ -25,15 +25,15 @@ pub struct FairShare<K> {
 #[derive(Debug)]
 struct State<K> {
     tables: BTreeMap<K, Table>,
-    last_lease: u64,
+    last_turn: u64,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    /// The expiry and the size of each lease, the oldest first.
-    leases: BTreeMap<u64, (Instant, usize)>,
+    /// The expiry and the size of each turn, the oldest first.
+    turns: BTreeMap<u64, (Instant, usize)>,
     bytes: usize,
-    /// The leases and the waiting callers. Without any, the table is removed.
+    /// The turns and the waiting callers. Without any, the table is removed.
     users: usize,
     queue: Arc<Queue>,
 }
@@ -41,13 +41,13 @@ struct Table {
 #[derive(Debug, Default)]
 struct Queue {
     /// Held by the first of the waiting callers.
-    turn: tokio::sync::Mutex<()>,
+    head: tokio::sync::Mutex<()>,
     released: Notify,
 }
 
 /// Bytes of a table's share. Dropping it releases them.
 #[derive(Debug)]
-pub struct Lease<K: Ord> {
+pub struct Turn<K: Ord> {
     share: Arc<FairShare<K>>,
     table: K,
     id: u64,
@@ -55,7 +55,7 @@ pub struct Lease<K: Ord> {
 
 impl<K> Default for FairShare<K> {
     fn default() -> Self {
-        Self { state: Mutex::new(State { tables: BTreeMap::new(), last_lease: 0 }) }
+        Self { state: Mutex::new(State { tables: BTreeMap::new(), last_turn: 0 }) }
     }
 }
 
@@ -63,7 +63,7 @@ impl<K: Ord + Clone> FairShare<K> {
     /// Waits until the table holds less than its share of `capacity`, behind its earlier callers. Then it takes
     /// `bytes()`, also beyond the share.
     ///
-    /// The lease counts for at most `lifetime`. Work that is stuck, such as an entry without a majority, must not
+    /// The turn counts for at most `lifetime`. Work that is stuck, such as an entry without a majority, must not
     /// block the other work of its table.
     pub async fn acquire(
         self: &Arc<Self>,
@@ -71,53 +71,53 @@ impl<K: Ord + Clone> FairShare<K> {
         capacity: usize,
         lifetime: Duration,
         bytes: impl Fn() -> usize,
-    ) -> Lease<K> {
+    ) -> Turn<K> {
         let queue = {
             let mut state = self.state.lock();
             let own = state.tables.entry(table.clone()).or_default();
             own.users += 1;
             Arc::clone(&own.queue)
         };
-        let mut lease = Lease { share: Arc::clone(self), table, id: 0 };
-        let _turn = queue.turn.lock().await;
-        while let Err(expiry) = self.try_acquire(&mut lease, capacity, lifetime, bytes()) {
-            // After the timeout, the oldest lease no longer counts.
+        let mut turn = Turn { share: Arc::clone(self), table, id: 0 };
+        let _head = queue.head.lock().await;
+        while let Err(expiry) = self.try_acquire(&mut turn, capacity, lifetime, bytes()) {
+            // After the timeout, the oldest turn no longer counts.
             let _ = tokio::time::timeout_at(expiry, queue.released.notified()).await;
         }
-        lease
+        turn
     }
 
-    /// The error is the time at which the oldest lease of the table expires.
+    /// The error is the time at which the oldest turn of the table expires.
     fn try_acquire(
         &self,
-        lease: &mut Lease<K>,
+        turn: &mut Turn<K>,
         capacity: usize,
         lifetime: Duration,
         bytes: usize,
     ) -> Result<(), Instant> {
-        let (State { tables, last_lease }, now) = (&mut *self.state.lock(), clock::now());
+        let (State { tables, last_turn }, now) = (&mut *self.state.lock(), clock::now());
         let share = capacity / tables.len().max(1);
-        let Some(own) = tables.get_mut(&lease.table) else { return Ok(()) };
-        while let Some(oldest) = own.leases.first_entry() {
+        let Some(own) = tables.get_mut(&turn.table) else { return Ok(()) };
+        while let Some(oldest) = own.turns.first_entry() {
             match *oldest.get() {
                 (expiry, _) if expiry <= now => own.bytes -= oldest.remove().1,
                 (expiry, _) if own.bytes >= share => return Err(expiry),
                 _ => break,
             }
         }
-        *last_lease += 1;
-        lease.id = *last_lease;
-        own.leases.insert(lease.id, (now + lifetime, bytes));
+        *last_turn += 1;
+        turn.id = *last_turn;
+        own.turns.insert(turn.id, (now + lifetime, bytes));
         own.bytes += bytes;
         Ok(())
     }
 }
 
-impl<K: Ord> Drop for Lease<K> {
+impl<K: Ord> Drop for Turn<K> {
     fn drop(&mut self) {
         let tables = &mut self.share.state.lock().tables;
         let Some(own) = tables.get_mut(&self.table) else { return };
-        own.bytes -= own.leases.remove(&self.id).map_or(0, |(_, bytes)| bytes);
+        own.bytes -= own.turns.remove(&self.id).map_or(0, |(_, bytes)| bytes);
         own.users -= 1;
         own.queue.released.notify_one();
         if own.users == 0 {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lease_that_is_never_released_expires() {
+    async fn a_turn_that_is_never_released_expires() {
         let (share, began) = (Arc::new(FairShare::default()), clock::now());
         let _stuck = share.acquire(1, 100, LIFETIME, || 500).await;
         assert!(share.acquire(1, 100, LIFETIME, || 1).now_or_never().is_none());

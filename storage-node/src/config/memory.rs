@@ -111,15 +111,15 @@ impl MemoryBudget {
     ///
     /// If the limit is smaller than [`min_memory`], the parts exceed it.
     pub fn divide(memory: ByteSize, chosen: &MemoryOverrides, largest_batch: ByteSize) -> Self {
-        let share = |percent, least, most| share(memory, percent, least).min(most).max(least);
+        let percentage = |percent, least, most| percentage(memory, percent, least).min(most).max(least);
         let least_requests = ByteSize::mib((memory.0 >> 20) / 8).clamp(SMALL_REQUEST_MEMORY, REQUEST_MEMORY);
         let mut parts = Self {
             block_cache: ByteSize(0),
-            write_buffer: share(4, MIN_MEMTABLE, Self::DEFAULT.write_buffer),
-            log_buffer: share(2, MIN_MEMTABLE, Self::DEFAULT.log_buffer),
-            raft_entry_cache: share(3, ByteSize(0), Self::DEFAULT.raft_entry_cache),
-            pending_writes: share(5, largest_batch, Self::DEFAULT.pending_writes),
-            requests: share(10, least_requests, Self::DEFAULT.requests),
+            write_buffer: percentage(4, MIN_MEMTABLE, Self::DEFAULT.write_buffer),
+            log_buffer: percentage(2, MIN_MEMTABLE, Self::DEFAULT.log_buffer),
+            raft_entry_cache: percentage(3, ByteSize(0), Self::DEFAULT.raft_entry_cache),
+            pending_writes: percentage(5, largest_batch, Self::DEFAULT.pending_writes),
+            requests: percentage(10, least_requests, Self::DEFAULT.requests),
             reads: pool(memory, Self::DEFAULT.reads),
             evaluations: pool(memory, Self::DEFAULT.evaluations),
             large_evaluations: large_pool(memory),
@@ -127,7 +127,7 @@ impl MemoryBudget {
             watch_queues: pool(memory, Self::DEFAULT.watch_queues),
             scripts: pool(memory, Self::DEFAULT.scripts),
             // It has no maximum, because the number of replicas must be able to grow with the memory.
-            replicas: share(11, ByteSize(0), memory),
+            replicas: percentage(11, ByteSize(0), memory),
         }
         .with_overrides(chosen);
         if chosen.block_cache.is_none() {
@@ -155,7 +155,7 @@ impl MemoryBudget {
 
     /// The sum of all parts and of the memory without a limit of its own.
     pub fn total_with_other(&self, memory: ByteSize) -> ByteSize {
-        ByteSize(self.total().0.saturating_add(share(memory, 10, MIN_OTHER_MEMORY).0))
+        ByteSize(self.total().0.saturating_add(percentage(memory, 10, MIN_OTHER_MEMORY).0))
     }
 
     /// The maximum size of each part, with its name in metrics.
@@ -213,7 +213,7 @@ fn large_pool(memory: ByteSize) -> ByteSize {
 }
 
 /// A percentage of the memory in whole MiB, but at least `least`.
-fn share(memory: ByteSize, percent: u64, least: ByteSize) -> ByteSize {
+fn percentage(memory: ByteSize, percent: u64, least: ByteSize) -> ByteSize {
     let exact = memory.0 / 100 * percent;
     ByteSize(exact >> 20 << 20).max(least)
 }

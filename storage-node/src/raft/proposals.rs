@@ -36,7 +36,7 @@ mod evaluation;
 mod pacer;
 mod proposer;
 
-pub use evaluation::Evaluation;
+pub use evaluation::EvaluationDriver;
 pub use proposer::Proposer;
 
 /// The maximum size of an entry with more than one command.

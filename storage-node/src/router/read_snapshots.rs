@@ -63,7 +63,7 @@ pub struct ReadSnapshot {
 #[derive(Debug)]
 pub struct ReadSnapshots {
     /// One unit for each set.
-    places: Arc<Pool>,
+    pool: Arc<Pool>,
     sets: Mutex<HashMap<Bytes, SnapshotSet>>,
 }
 
@@ -72,12 +72,12 @@ pub struct ReadSnapshots {
 struct SnapshotSet {
     expires: Instant,
     snapshots: Vec<Arc<ReadSnapshot>>,
-    _place: Reservation,
+    _reservation: Reservation,
 }
 
 impl Default for ReadSnapshots {
     fn default() -> Self {
-        Self { places: Pool::new(MAX_SNAPSHOT_HOLDERS), sets: Mutex::default() }
+        Self { pool: Pool::new(MAX_SNAPSHOT_HOLDERS), sets: Mutex::default() }
     }
 }
 
@@ -95,11 +95,12 @@ impl ReadSnapshots {
         let set = match sets.entry(reference.id.clone()) {
             Entry::Occupied(set) => set.into_mut(),
             Entry::Vacant(vacant) => {
-                let place = self.places.try_reserve(user.holder(Purpose::Scans(snapshot.owned.table)), 1);
+                let reservation = self.pool.try_reserve(user.holder(Purpose::Scans(snapshot.owned.table)), 1);
                 vacant.insert(SnapshotSet {
                     expires: now + Duration::from_millis(reference.ttl_ms).min(MAX_SNAPSHOT_TTL),
                     snapshots: Vec::new(),
-                    _place: place.map_err(|_| failure::too_many_snapshots(MAX_SNAPSHOT_HOLDERS))?,
+                    _reservation: reservation
+                        .map_err(|_| failure::too_many_snapshots(MAX_SNAPSHOT_HOLDERS))?,
                 })
             }
         };

@@ -41,12 +41,12 @@ const RETRY_DELAY_MS: (u64, u64) = (5, 20);
 
 /// Operations for one partition, with their indexes in the batch.
 #[derive(Default)]
-struct PartitionOperations {
+struct SubBatch {
     places: Vec<usize>,
     operations: Vec<Operation>,
 }
 
-impl PartitionOperations {
+impl SubBatch {
     fn push(&mut self, place: usize, kind: OperationKind) {
         self.places.push(place);
         self.operations.push(Operation::from(kind));
@@ -58,8 +58,8 @@ impl PartitionOperations {
 struct PartitionBatch {
     /// The keys that the batch writes. Only filled in if the batch also reads.
     written: HashSet<Bytes>,
-    writes: PartitionOperations,
-    reads: PartitionOperations,
+    writes: SubBatch,
+    reads: SubBatch,
 }
 
 impl Router {
@@ -83,7 +83,7 @@ impl Router {
                 Err(failure) => rejected.push((index, failure.into())),
             }
         }
-        let parts = self.begin_shares(context, permit, table, valid);
+        let parts = self.begin_sub_batches(context, permit, table, valid);
         async move {
             let mut results = vec![OperationResult::default(); count];
             for (index, result) in parts.await.into_iter().chain(rejected) {
@@ -97,7 +97,7 @@ impl Router {
         .boxed()
     }
 
-    fn begin_shares(
+    fn begin_sub_batches(
         self: &Arc<Self>,
         context: &Context,
         permit: &Permit,
@@ -123,10 +123,10 @@ impl Router {
             }
         }
         for (index, partition, writes, kind) in routed {
-            let shares = of_partitions.entry(partition).or_default();
+            let batch = of_partitions.entry(partition).or_default();
             let in_order = writes
-                || !shares.written.is_empty() && kind.keys().iter().any(|key| shares.written.contains(*key));
-            if in_order { shares.writes.push(index, kind) } else { shares.reads.push(index, kind) }
+                || !batch.written.is_empty() && kind.keys().iter().any(|key| batch.written.contains(*key));
+            if in_order { batch.writes.push(index, kind) } else { batch.reads.push(index, kind) }
         }
         let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
         let is_limited = of_partitions.len() > MAX_CONCURRENT_READS;
@@ -135,21 +135,21 @@ impl Router {
         let holder = permit.user().holder(Purpose::Reads(table.id));
         let memory = waits
             .then(|| Arc::new(Mutex::new(PartialResults::new(&self.admission().pools.requests, holder))));
-        let mut push = |share| {
+        let mut push = |sub_batch| {
             begun.push(match &memory {
-                Some(memory) => with_memory_limit(share, Arc::clone(memory)),
-                None => share,
+                Some(memory) => with_memory_limit(sub_batch, Arc::clone(memory)),
+                None => sub_batch,
             });
         };
-        for shares in of_partitions.into_values() {
-            if !shares.writes.places.is_empty() {
-                push(self.begin_share(context, permit, table, shares.writes));
+        for batch in of_partitions.into_values() {
+            if !batch.writes.places.is_empty() {
+                push(self.begin_sub_batch(context, permit, table, batch.writes));
             }
-            if shares.reads.places.is_empty() {
+            if batch.reads.places.is_empty() {
                 continue;
             }
             if !is_limited {
-                push(self.begin_share(context, permit, table, shares.reads));
+                push(self.begin_sub_batch(context, permit, table, batch.reads));
                 continue;
             }
             let (router, context, table) = (Arc::clone(self), context.clone(), table.clone());
@@ -157,7 +157,7 @@ impl Router {
             let permit = permit.clone();
             let read = async move {
                 let _turn = turns.acquire().await;
-                router.begin_share(&context, &permit, &table, shares.reads).await
+                router.begin_sub_batch(&context, &permit, &table, batch.reads).await
             };
             push(read.boxed());
         }
@@ -171,16 +171,16 @@ impl Router {
         .boxed()
     }
 
-    fn begin_share(
+    fn begin_sub_batch(
         self: &Arc<Self>,
         context: &Context,
         permit: &Permit,
         table: &Table,
-        mut share: PartitionOperations,
+        mut sub_batch: SubBatch,
     ) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
-        if let ([place], [_]) = (share.places.as_slice(), share.operations.as_slice()) {
+        if let ([place], [_]) = (sub_batch.places.as_slice(), sub_batch.operations.as_slice()) {
             let place = *place;
-            let kind = share.operations.pop().and_then(|operation| operation.operation);
+            let kind = sub_batch.operations.pop().and_then(|operation| operation.operation);
             let Some(kind) = kind else { return std::future::ready(Vec::new()).boxed() };
             let done = self.begin_routed(
                 context,
@@ -190,7 +190,7 @@ impl Router {
                 .map(move |(outcome, _)| vec![(place, outcome.unwrap_or_else(ResultKind::Failure).into())])
                 .boxed();
         }
-        let PartitionOperations { mut places, operations } = share;
+        let SubBatch { mut places, operations } = sub_batch;
         let mut prepared = prepare(permit, table, operations);
         let done = self.begin_routed(context, Arc::clone(&prepared));
         let (router, context) = (Arc::clone(self), context.clone());
@@ -200,7 +200,7 @@ impl Router {
                 && can_continue(&response.results)
                 && !context.remaining().is_zero()
             {
-                let mut rest = PartitionOperations::default();
+                let mut rest = SubBatch::default();
                 for ((place, kind), result) in
                     places.into_iter().zip(prepared.kind.inner()).zip(response.results.drain(..))
                 {
@@ -233,7 +233,7 @@ impl Router {
                             Err(failure) => earlier.push((place, failure.into())),
                         }
                     }
-                    router.begin_shares(&context, &prepared.permit, &prepared.table, retried).await
+                    router.begin_sub_batches(&context, &prepared.permit, &prepared.table, retried).await
                 }
                 Err(failure) => refuse_all(places, &failure),
             };
@@ -247,10 +247,10 @@ impl Router {
 /// Counts the results of a partition while they wait for those of others. Values over the limit of the
 /// batch or of the node are dropped at once, before the next partition is read.
 fn with_memory_limit(
-    share: BoxFuture<'static, Vec<(usize, OperationResult)>>,
+    sub_batch: BoxFuture<'static, Vec<(usize, OperationResult)>>,
     memory: Arc<Mutex<PartialResults>>,
 ) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
-    let mut limited = share.map(move |mut results| {
+    let mut limited = sub_batch.map(move |mut results| {
         let mut memory = memory.lock();
         for (_, result) in &mut results {
             let held = match &result.result {

@@ -56,15 +56,15 @@ impl Touches {
             }
             _ => None,
         };
-        let wishes: Vec<_> = match kind {
+        let requests: Vec<_> = match kind {
             OperationKind::Get(_) => vec![touch(kind)],
             OperationKind::Batch(batch) if !batch.atomic => {
                 batch.operations.iter().map(|operation| touch(operation.operation.as_ref()?)).collect()
             }
             _ => return None,
         };
-        let any = wishes.iter().any(Option::is_some);
-        any.then(|| Self { table: table.to_owned(), requests: wishes })
+        let any = requests.iter().any(Option::is_some);
+        any.then(|| Self { table: table.to_owned(), requests })
     }
 
     /// Touches the items that were found, and returns their new deadlines. If a touch fails, the

@@ -67,7 +67,7 @@ pub struct RocksState {
     shared: Arc<Shared>,
     import_options: Options,
     stall_limits: StallLimits,
-    /// The share of the blob files that compactions rewrite.
+    /// The fraction of the blob files that compactions rewrite.
     blob_cutoff: Mutex<f64>,
     read_latency: ReadLatency,
 }
@@ -378,7 +378,7 @@ impl StateEngine for RocksState {
     }
 
     /// A delete is a record, until it is compacted with the record that it deletes. RocksDB starts
-    /// such compactions by the share of deletes among all records. In a watched table, each delete
+    /// such compactions by the fraction of deletes among all records. In a watched table, each delete
     /// also writes a change record, so RocksDB never starts one.
     fn ranges_to_compact(&self, min_bytes: u64, max_range_bytes: u64) -> StateResult<Vec<KeyRange>> {
         let known = self.db.property_value(AGGREGATED_TABLE_PROPERTIES);

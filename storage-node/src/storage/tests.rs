@@ -376,15 +376,14 @@ fn imported_files_have_the_chosen_compression() {
 /// A block cache that shares the memory of the memtables counts them as its own.
 #[test]
 fn memtables_are_charged_to_a_cache_that_shares_their_memory() {
-    for lends_write_buffers in [false, true] {
+    for shares_write_buffers in [false, true] {
         let folder = TempDir::new().unwrap();
-        let chosen =
-            RocksStateOptions { shares_write_buffers: lends_write_buffers, ..RocksStateOptions::default() };
+        let chosen = RocksStateOptions { shares_write_buffers, ..RocksStateOptions::default() };
         let state = RocksState::open(folder.path(), chosen).unwrap();
         let mut changes = Changes::default();
         changes.put(Bytes::from_static(b"key"), vec![7; 8 << 20].into());
         state.write(changes).unwrap();
-        assert_eq!(state.block_cache_bytes() > 8 << 20, lends_write_buffers);
+        assert_eq!(state.block_cache_bytes() > 8 << 20, shares_write_buffers);
         state.flush().unwrap();
         assert!(state.memtable_bytes() < 8 << 20);
     }

@@ -27,7 +27,7 @@ _ExistsRequest = _wire.message("ExistsRequest")
 _ModifyRequest = _wire.message("ModifyRequest")
 
 
-class Lease:
+class LockState:
     """The key of a lock, from its acquisition to its release."""
 
     def __init__(self, core: Core, table: str, deadline: float, key: bytes, ttl: float) -> None:
@@ -132,37 +132,37 @@ class Lease:
 
 def acquire(
     core: Core, table: str, deadline: float, name: Data, ttl: Duration, value: Data, wait: Duration
-) -> Steps[Lease | None]:
+) -> Steps[LockState | None]:
     """Acquires a lock. None: the time to wait is over."""
     ttl, wait = to_seconds(ttl), to_seconds(wait)
     if not ttl >= _MIN_TTL:
         raise errors.InvalidArgument("the TTL of a lock must be at least one second")
     if not wait >= 0:
         raise errors.InvalidArgument("the time to wait must not be negative")
-    lease = Lease(core, table, deadline, to_bytes(name), ttl)
-    return lease if (yield from lease.acquire(to_bytes(value), wait)) else None
+    state = LockState(core, table, deadline, to_bytes(name), ttl)
+    return state if (yield from state.acquire(to_bytes(value), wait)) else None
 
 
 class BaseLock:
     """What the locks of both kinds of client have in common."""
 
-    def __init__(self, lease: Lease) -> None:
-        self._lease = lease
+    def __init__(self, state: LockState) -> None:
+        self._state = state
 
     @property
     def token(self) -> int:
         """The fencing token. Each later holder of the lock has a higher one."""
-        return self._lease.token
+        return self._state.token
 
     @property
     def held(self) -> bool:
         """Whether the lock is still held. It reads the clock, so it is right at once after a pause."""
-        return self._lease.is_held
+        return self._state.is_held
 
     @property
     def guard(self) -> tuple[bytes, int]:
         """The condition "this lock is still held", for a transaction in the lock's table and slot."""
-        return (self._lease.key, self._lease.token)
+        return (self._state.key, self._state.token)
 
 
 @dataclass(frozen=True)

@@ -15,7 +15,7 @@ from ._command import Argument, command
 from ._connections import Connection, Connections
 from ._core import Read, Send, Sleep, Step, Steps
 from ._lists import BatchResult, Conditions, Operations, TxnResult
-from ._locks import DEFAULT_TTL, BaseLock, Leader, Lease, Observer
+from ._locks import DEFAULT_TTL, BaseLock, Leader, LockState, Observer
 from ._options import Options, Settings, table_name
 from ._streams import Change, Changes, Page, Pages, QueryCondition, QueryOptions, ScanOptions, WatchOptions
 from .operations import (
@@ -203,10 +203,10 @@ class Table:
         self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = b"", wait: Duration = 0
     ) -> "Lock | None":
         """Acquires a lock, or returns None if another client still holds it after the time to `wait`."""
-        lease = await self._io.run(
+        state = await self._io.run(
             _locks.acquire(self._io.core, self.name, self._deadline, name, ttl, value, wait)
         )
-        return None if lease is None else Lock(self._io, lease)
+        return None if state is None else Lock(self._io, state)
 
     def election(self, name: Data) -> "Election":
         """The election whose leader holds the lock `name`."""
@@ -278,12 +278,12 @@ class Watch:
 class Lock(BaseLock):
     """A lock that was acquired. A task renews it, so the event loop must not be blocked for long."""
 
-    def __init__(self, io: _Io, lease: Lease) -> None:
-        super().__init__(lease)
+    def __init__(self, io: _Io, state: LockState) -> None:
+        super().__init__(state)
         self._io = io
         self._lost = asyncio.Event()
         io.locks.add(self)
-        self._renewal = asyncio.create_task(io.run(lease.keep()), name="trilith-lock")
+        self._renewal = asyncio.create_task(io.run(state.keep()), name="trilith-lock")
         self._renewal.add_done_callback(lambda _: self._lose())
 
     @property
@@ -294,7 +294,7 @@ class Lock(BaseLock):
     async def release(self) -> bool:
         """Releases the lock. False: it had expired, or was released before."""
         self._lose()
-        return await self._io.run(self._lease.release())
+        return await self._io.run(self._state.release())
 
     async def __aenter__(self) -> "Self":
         return self
@@ -305,7 +305,7 @@ class Lock(BaseLock):
             await self.release()
 
     def _lose(self) -> None:
-        self._lease.is_lost = True
+        self._state.is_lost = True
         self._io.locks.discard(self)
         self._renewal.cancel()
         self._lost.set()

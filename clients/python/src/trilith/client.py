@@ -13,7 +13,7 @@ from ._admin import IndexType
 from ._blocking import Io
 from ._command import Argument, command
 from ._lists import BatchResult, Conditions, Operations, TxnResult
-from ._locks import DEFAULT_TTL, BaseLock, Leader, Lease, Observer
+from ._locks import DEFAULT_TTL, BaseLock, Leader, LockState, Observer
 from ._options import Options, Settings, table_name
 from ._streams import Change, Changes, Page, Pages, QueryCondition, QueryOptions, ScanOptions, WatchOptions
 from .operations import (
@@ -213,8 +213,8 @@ class Table:
 
         A request that is in flight at the end of that time is finished. Its error is raised.
         """
-        lease = self._io.run(_locks.acquire(self._io.core, self.name, self._deadline, name, ttl, value, wait))
-        return None if lease is None else Lock(self._io, lease)
+        state = self._io.run(_locks.acquire(self._io.core, self.name, self._deadline, name, ttl, value, wait))
+        return None if state is None else Lock(self._io, state)
 
     def election(self, name: Data) -> "Election":
         """The election whose leader holds the lock `name`."""
@@ -285,8 +285,8 @@ class Watch:
 class Lock(BaseLock):
     """A lock that was acquired. A daemon thread renews it."""
 
-    def __init__(self, io: Io, lease: Lease) -> None:
-        super().__init__(lease)
+    def __init__(self, io: Io, state: LockState) -> None:
+        super().__init__(state)
         self._io = io
         self._lost = threading.Event()
         io.locks.add(self)
@@ -300,7 +300,7 @@ class Lock(BaseLock):
     def release(self) -> bool:
         """Releases the lock. False: it had expired, or was released before."""
         self._lose()
-        return self._io.run(self._lease.release())
+        return self._io.run(self._state.release())
 
     def __enter__(self) -> "Self":
         return self
@@ -312,12 +312,12 @@ class Lock(BaseLock):
 
     def _renew(self) -> None:
         try:
-            self._io.run_in_background(self._lease.keep(), self._lost)
+            self._io.run_in_background(self._state.keep(), self._lost)
         finally:
             self._lose()
 
     def _lose(self) -> None:
-        self._lease.is_lost = True
+        self._state.is_lost = True
         self._io.locks.discard(self)
         self._lost.set()
 

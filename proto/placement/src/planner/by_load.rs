@@ -35,7 +35,7 @@ const TOLERANCE: f64 = 0.02;
 /// The demand on a saturated node is unknown. So a table grows by at most this factor, and is measured again.
 const MAX_GROWTH: f64 = 3.0;
 /// A node counts as at most this number of the smallest ones when a table is divided.
-const MAX_SHARES: f64 = 4.0;
+const MAX_RELATIVE_CAPACITY: f64 = 4.0;
 /// The number of tables that are tried in one plan, the busiest first.
 const MAX_DIVIDED_TABLES: usize = 3;
 
@@ -83,12 +83,12 @@ pub(super) fn relieve<'a>(
     }
     consider(place(current.clone(), model));
     let smallest = available.iter().map(|node| model.capacity[node]).fold(f64::MAX, f64::min);
-    let shares: Vec<usize> = available
+    let capacities: Vec<usize> = available
         .iter()
-        .map(|node| (model.capacity[node] / smallest).round().min(MAX_SHARES) as usize)
+        .map(|node| (model.capacity[node] / smallest).round().min(MAX_RELATIVE_CAPACITY) as usize)
         .collect();
     for (table, limits) in saturating_tables(cluster, current, model) {
-        for partitions in divisions(current.table(table), cluster.loads, limits, &shares) {
+        for partitions in divisions(current.table(table), cluster.loads, limits, &capacities) {
             consider(place(current.with_table(table, partitions), model));
         }
     }
@@ -162,19 +162,20 @@ fn saturating_tables<'a>(
     limited.take(MAX_DIVIDED_TABLES).collect()
 }
 
-/// Other partitions for a table, the fewest first. `shares` has the capacity of each node, as a multiple of the
+/// Other partitions for a table, the fewest first. `capacities` has the capacity of each node, as a multiple of the
 /// smallest one.
 fn divisions(
     old: &[DraftPartition],
     loads: &Loads,
     limits: &RangeInclusive<usize>,
-    shares: &[usize],
+    capacities: &[usize],
 ) -> Vec<Vec<DraftPartition>> {
     let (Some(first), Some(last)) = (old.first(), old.last()) else { return Vec::new() };
     let whole = BucketRange { first: first.buckets.first, last: last.buckets.last };
     let work = |range| CostModel::leader_work(loads.of_range(first.table, range));
     let (total, largest) = (work(whole), old.iter().map(|old| work(old.buckets)).fold(0.0, f64::max));
-    let (nodes, largest_node) = (shares.iter().sum::<usize>(), shares.iter().max().copied().unwrap_or(1));
+    let (nodes, largest_node) =
+        (capacities.iter().sum::<usize>(), capacities.iter().max().copied().unwrap_or(1));
     let most = ((MAX_GROWTH * total / largest).ceil() as usize * largest_node).min(2 * nodes);
     // Each node leads one or two partitions, or each second node, each third, and so on.
     let counts = (1..=nodes).map(|step| nodes.div_ceil(step)).filter(|count| *count < most).chain([most]);
@@ -206,13 +207,13 @@ fn divisions(
 
 /// The first buckets of parts with about the same work. There are fewer parts if single buckets have more.
 fn equal_starts(loads: &Loads, table: TableId, range: BucketRange, parts: usize) -> Vec<Bucket> {
-    let share = CostModel::leader_work(loads.of_range(table, range)) / parts.max(1) as f64;
+    let work_per_part = CostModel::leader_work(loads.of_range(table, range)) / parts.max(1) as f64;
     let (mut starts, mut before, mut last_part) = (vec![range.first], 0.0, None);
     for (bucket, rate) in range.iter().zip(loads.of_buckets(table, range)) {
         let work = CostModel::leader_work(*rate);
         if work > 0.0 {
             // A bucket belongs to the part in which the middle of its work lies.
-            let part = ((before + work / 2.0) / share) as usize;
+            let part = ((before + work / 2.0) / work_per_part) as usize;
             starts.extend(last_part.replace(part).is_some_and(|last| last != part).then_some(bucket));
             before += work;
         }

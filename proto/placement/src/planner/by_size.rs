@@ -15,7 +15,7 @@ use crate::moves::{LARGE_PARTITION_BYTES, large_bytes};
 pub const MAX_PARTITION_BYTES: u64 = 8 << 30;
 /// No smaller part is split off for its size.
 pub(super) const MIN_PART_BYTES: u64 = 2 * LARGE_PARTITION_BYTES;
-/// Differences below this share of the mean cause no change. Compactions change sizes all the time.
+/// Differences below this fraction of the mean cause no change. Compactions change sizes all the time.
 const TOLERANCE: f64 = 0.1;
 /// Splits give each node at most about this number of equal replicas.
 const MAX_PARTS_PER_NODE: u32 = 4;

@@ -14,12 +14,12 @@ use crate::load::{LOAD_WINDOW_MS, Loads, ProcessorTime, Rate};
 /// The work of a write on the leader and on a follower. A read is 1. Decision 57 has the measurements.
 const LEADER_WRITE: f64 = 2.0;
 const FOLLOWER_WRITE: f64 = 0.45;
-/// Each replica with many writes has its own log entries and messages. They cost this share of the mean work of
+/// Each replica with many writes has its own log entries and messages. They cost this fraction of the mean work of
 /// a node.
 const REPLICA_OVERHEAD: f64 = 0.03;
 /// A read costs at most this processor time. A node that uses more does something else, such as a backup.
 const MAX_READ_SECONDS: f64 = 0.01;
-/// Other programs cannot take all processors from a node: it still gets this share of its limit.
+/// Other programs cannot take all processors from a node: it still gets this fraction of its limit.
 const MIN_CAPACITY: f64 = 0.25;
 /// Nodes on one machine wait for each other before its processors are full. They can use this share together.
 const SHARED_CAPACITY: f64 = 0.85;
@@ -53,9 +53,9 @@ impl<'a> CostModel<'a> {
         }
         let (mut capacity, mut used, mut machines) = (nodes.table(1.0), nodes.table(0.0), Vec::new());
         for members in by_machine.into_values() {
-            let share = |time: &ProcessorTime| time.used + time.machine_idle / members.len() as f64;
+            let usable_cores = |time: &ProcessorTime| time.used + time.machine_idle / members.len() as f64;
             let least = members.iter().map(|(_, time)| time.limit * MIN_CAPACITY).fold(0.0, f64::max);
-            let cores = members.iter().map(|(_, time)| share(time)).sum::<f64>().max(least);
+            let cores = members.iter().map(|(_, time)| usable_cores(time)).sum::<f64>().max(least);
             for (node, time) in &members {
                 (capacity[*node], used[*node]) = (time.limit.min(cores), time.used);
             }
@@ -89,11 +89,11 @@ impl<'a> CostModel<'a> {
         draft.partitions.iter().map(|partition| self.weight(partition)).collect()
     }
 
-    /// The predicted share of its capacity that each node needs.
+    /// The predicted fraction of its capacity that each node needs.
     pub(super) fn utilisation(&self, draft: &Draft<'_>) -> PerNode<f64> {
-        let mut shares = weigh(draft, &self.weights(draft));
-        self.nodes.available.iter().for_each(|node| shares[node] /= self.capacity[node]);
-        shares
+        let mut utilisation = weigh(draft, &self.weights(draft));
+        self.nodes.available.iter().for_each(|node| utilisation[node] /= self.capacity[node]);
+        utilisation
     }
 
     /// The predicted utilisation of each node or, if that is higher, of its machine. The highest comes first.
@@ -113,7 +113,7 @@ impl<'a> CostModel<'a> {
         total(draft, weights) / self.nodes.available.iter().map(|node| self.capacity[node]).sum::<f64>()
     }
 
-    /// The share of its capacity that a node really uses.
+    /// The fraction of its capacity that a node really uses.
     pub(super) fn measured_utilisation(&self, node: NodeIndex) -> f64 {
         self.used[node] / self.capacity[node]
     }

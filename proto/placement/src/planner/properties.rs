@@ -210,27 +210,27 @@ proptest! {
     }
 
     #[test]
-    fn a_new_node_receives_only_its_share(mut sketch in balanced_cluster(&[])) {
-        let share = sketch.replicas().div_ceil(sketch.map.nodes.len() + 1);
+    fn a_new_node_needs_few_moves(mut sketch in balanced_cluster(&[])) {
+        let max_moves = sketch.replicas().div_ceil(sketch.map.nodes.len() + 1);
         sketch.add_node("", "");
         let (replicas, _) = count(&sketch.execute_all_plans());
-        prop_assert!(replicas <= share, "{replicas} moves, and the share is {share}");
+        prop_assert!(replicas <= max_moves, "{replicas} moves, and the limit is {max_moves}");
         prop_assert!(is_even(&sketch.replica_counts()), "{}", sketch.render());
         prop_assert!(leads_evenly(&sketch), "{}", sketch.render());
     }
 
     #[test]
-    fn a_new_node_in_a_zone_receives_only_its_share(
+    fn a_new_node_in_a_zone_needs_few_moves(
         mut sketch in balanced_cluster(&[2, 2, 2]),
         zone in select(vec!["a", "b", "c", "d"]),
     ) {
         sketch.execute_all_plans();
-        let share = sketch.replicas().div_ceil(sketch.map.nodes.len() + 1);
+        let max_moves = sketch.replicas().div_ceil(sketch.map.nodes.len() + 1);
         sketch.add_node(zone, "");
         let (replicas, _) = count(&sketch.execute_all_plans());
         // Replicas that can hardly move to the new zone may need moves through other nodes.
-        let share = if uniform(&sketch) { share } else { 2 * share };
-        prop_assert!(replicas <= share, "{replicas} moves, and the share is {share}\n{}", sketch.render());
+        let max_moves = if uniform(&sketch) { max_moves } else { 2 * max_moves };
+        prop_assert!(replicas <= max_moves, "{replicas} moves, and the limit is {max_moves}\n{}", sketch.render());
     }
 
     #[test]
@@ -263,8 +263,7 @@ proptest! {
         let plans = sketch.execute_all_plans();
         prop_assert!(leads_evenly(&sketch), "{}", sketch.render());
         prop_assert!(plans.len() <= 1 && count(&plans).0 == 0);
-        // The minimum number of transfers is the excess above, or the deficit below, the even
-        // share.
+        // The minimum number of transfers is the excess above, or the deficit below, the mean.
         let total: usize = before.iter().sum();
         let (floor, ceil) = (total / before.len(), total.div_ceil(before.len()));
         let above: usize = before.iter().map(|led| led.saturating_sub(ceil)).sum();

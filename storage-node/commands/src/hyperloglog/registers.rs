@@ -137,19 +137,19 @@ fn header(encoding: u8) -> Vec<u8> {
     [&b"HYLL"[..], &[encoding, 0, 0, 0], &NO_CACHED_COUNT.to_le_bytes()].concat()
 }
 
-/// The correction for the share of registers that are 0. 64 terms exhaust the precision.
-fn sigma(share: f64) -> f64 {
-    if share >= 1.0 {
+/// The correction for the fraction of registers that are 0. 64 terms exhaust the precision.
+fn sigma(fraction: f64) -> f64 {
+    if fraction >= 1.0 {
         return f64::INFINITY;
     }
-    let powers = std::iter::successors(Some(share * share), |power| Some(power * power));
-    powers.zip(0..64).fold(share, |sum, (power, term)| sum + power * 2_f64.powi(term))
+    let powers = std::iter::successors(Some(fraction * fraction), |power| Some(power * power));
+    powers.zip(0..64).fold(fraction, |sum, (power, term)| sum + power * 2_f64.powi(term))
 }
 
-/// The correction for the share of registers that are not saturated.
-fn tau(share: f64) -> f64 {
-    let roots = std::iter::successors(Some(share.sqrt()), |root| Some(root.sqrt()));
-    roots.zip(1..64).fold(1.0 - share, |sum, (root, term)| sum - (1.0 - root).powi(2) * 0.5_f64.powi(term))
+/// The correction for the fraction of registers that are not saturated.
+fn tau(fraction: f64) -> f64 {
+    let roots = std::iter::successors(Some(fraction.sqrt()), |root| Some(root.sqrt()));
+    roots.zip(1..64).fold(1.0 - fraction, |sum, (root, term)| sum - (1.0 - root).powi(2) * 0.5_f64.powi(term))
         / 3.0
 }
 

@@ -63,8 +63,8 @@ class Histogram {
     this.total += 1;
   }
 
-  quantile(share: number): number {
-    let left = this.total * share;
+  quantile(fraction: number): number {
+    let left = this.total * fraction;
     for (const [bucket, count] of [...this.counts].toSorted(([a], [b]) => a - b)) {
       left -= count;
       if (left <= 0) return 1.03 ** bucket;

@@ -95,7 +95,7 @@ function incompleteMarks({ times, incomplete, stepSeconds }: Axis): Mark[] {
     if (!incomplete[step]) return;
     const run = incomplete[step - 1] ? marks.at(-1) : undefined;
     if (run) run.to = end;
-    else marks.push({ kind: 'incomplete', from: end - stepSeconds * 1_000, to: end, text: 'Incomplete: the share of a node is missing' });
+    else marks.push({ kind: 'incomplete', from: end - stepSeconds * 1_000, to: end, text: 'Incomplete: the metrics of a node are missing' });
   });
   return marks;
 }
@@ -126,7 +126,7 @@ const readsAndWrites = (reads: Values, writes: Values) => [
 
 /** Explains the areas that the charts show. */
 function MarkLegend({ period, missingNodes }: { period: Period; missingNodes: string[] }) {
-  const names = { incomplete: `Incomplete: without the share of ${missingNodes.join(', ') || 'a node'}`, outage: 'Outage' };
+  const names = { incomplete: `Incomplete: without the metrics of ${missingNodes.join(', ') || 'a node'}`, outage: 'Outage' };
   const shown = Object.entries(names).filter(([kind]) => visibleMarks(period).some((mark) => mark.kind === kind));
   if (shown.length === 0) return null;
   return (

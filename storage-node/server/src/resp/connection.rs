@@ -47,25 +47,25 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn serve(
     mut server: RespServer,
     stream: Box<dyn Duplex>,
-    slot: ConnectionPermit,
+    permit: ConnectionPermit,
     stop: CancellationToken,
 ) {
-    let presence = ClientPresence::at(slot.client.address.clone());
+    let presence = ClientPresence::at(permit.client.address.clone());
     server.operations = server.operations.with_client(presence.clone());
     let config = &server.operations.node().config;
     let idle = server.operations.node().config.connection_idle_timeout;
     let registration = server.shared.clients.register(
-        slot.id,
+        permit.id,
         presence.clone(),
         server.listen_address.clone(),
         super::DEFAULT_TABLE,
     );
     let kill = registration.client.kill.clone();
-    let memory = ConnectionMemory::new(slot);
+    let memory = ConnectionMemory::new(permit);
     let mut connection = Connection {
         stream,
         presence,
-        slot: memory.empty_reservation(),
+        reservation: memory.empty_reservation(),
         request_memory: memory.empty_reservation(),
         deferred: None,
         parser: Parser::new(config.max_value_bytes, config.max_value_bytes + REQUEST_OVERHEAD_BYTES),
@@ -92,7 +92,7 @@ struct Connection {
     stream: Box<dyn Duplex>,
     presence: ClientPresence,
     /// The memory of the buffers and the session.
-    slot: MemoryReservation,
+    reservation: MemoryReservation,
     /// The memory of the requests that are executed.
     request_memory: MemoryReservation,
     /// A request that waits until the earlier ones have released their memory.
@@ -200,7 +200,7 @@ impl Connection {
             return self.close_over_memory_limit().await;
         }
         let held = self.parser.held_bytes() + self.session.held_bytes();
-        let Self { session, output, stream, slot, input, presence, .. } = self;
+        let Self { session, output, stream, reservation, input, presence, .. } = self;
         input.reserve(READ_BUFFER_BYTES);
         // Not biased: a client that sends requests all the time must get its messages too.
         tokio::select! {
@@ -210,7 +210,7 @@ impl Connection {
         }
         // Input is read while sending. Otherwise a client that sends many requests before it reads
         // would deadlock.
-        let client = ReplyTarget { stream, slot, input, held_bytes: held, presence };
+        let client = ReplyTarget { stream, reservation, input, held_bytes: held, presence };
         let sent = ReplyWriter::new(output, client).flush(0).await;
         self.close_unless_ok(sent).await
     }
@@ -224,7 +224,7 @@ impl Connection {
         // The limits for the next request depend on the result of AUTH.
         let max_requests = if has_access { MAX_PARSED_REQUESTS } else { 1 };
         let all = self.session.server.shared.connections.as_ref();
-        let max_bytes = all.spare_bytes(self.slot.connection().client()).max(READ_BUFFER_BYTES);
+        let max_bytes = all.spare_bytes(self.reservation.connection().client()).max(READ_BUFFER_BYTES);
         while requests.len() < max_requests {
             let next =
                 self.deferred.take().map_or_else(|| self.parser.next(&mut self.input), |next| Ok(Some(next)));
@@ -273,8 +273,8 @@ impl Connection {
 
     async fn execute(&mut self, requests: Vec<Request>) -> Result<(), Disconnect> {
         let held = self.parser.held_bytes() + self.session.held_bytes();
-        let Self { session, stream, slot, input, output, presence, .. } = self;
-        let client = ReplyTarget { stream, slot, input, held_bytes: held, presence };
+        let Self { session, stream, reservation, input, output, presence, .. } = self;
+        let client = ReplyTarget { stream, reservation, input, held_bytes: held, presence };
         let mut out = ReplyWriter::new(output, client);
         let mut done = execute_requests(session, requests, &mut out).await;
         if let Err(ConnectionError::CommandFailed(_)) = done {
@@ -319,7 +319,7 @@ impl Connection {
     /// Reports the memory that this connection uses.
     fn report_memory(&mut self) -> Result<(), MemoryLimitReached> {
         let held = self.held_bytes() + self.output.len();
-        self.slot.resize(held)
+        self.reservation.resize(held)
     }
 
     /// The bytes that this connection holds, without replies.
@@ -334,7 +334,7 @@ impl Connection {
     /// Closes the connection without a reply. So only the log can name the cause.
     async fn close_after<T>(&mut self, failure: &Failure) -> Result<T, Disconnect> {
         if self.session.server.shared.may_log_failure() {
-            let client = &self.slot.connection().client().address;
+            let client = &self.reservation.connection().client().address;
             tracing::warn!(client, cause = failure.message, "a Redis connection is closed");
         }
         self.release_memory();

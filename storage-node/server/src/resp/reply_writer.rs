@@ -41,7 +41,7 @@ pub struct ReplyWriter<'a> {
 pub struct ReplyTarget<'a> {
     pub stream: &'a mut Box<dyn Duplex>,
     /// Accounts for the memory of the connection.
-    pub slot: &'a mut MemoryReservation,
+    pub reservation: &'a mut MemoryReservation,
     /// Input that was received and not executed yet.
     pub input: &'a mut BytesMut,
     /// Other memory that the connection uses, in bytes.
@@ -165,13 +165,13 @@ impl<'a> ReplyWriter<'a> {
 
 impl ReplyTarget<'_> {
     fn hold(&mut self, replies: usize) -> Result<(), MemoryLimitReached> {
-        self.slot.resize(self.held_bytes + self.input.capacity() + replies)
+        self.reservation.resize(self.held_bytes + self.input.capacity() + replies)
     }
 
     /// Input is read ahead only while the user has less than half of its share of the memory.
     fn may_read_ahead(&mut self, replies: usize) -> bool {
         self.input.len() < MAX_READ_AHEAD_BYTES
-            && self.slot.connection().has_spare_share()
+            && self.reservation.connection().has_spare_share()
             && self.hold(replies).is_ok()
     }
 
@@ -228,10 +228,16 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(4 << 10);
         let mut stream: Box<dyn Duplex> = Box::new(ours);
         let permit = Connections::new(1, 64 << 20).admit(ClientConnection::local(Protocol::Redis)).unwrap();
-        let mut slot = ConnectionMemory::new(permit).empty_reservation();
+        let mut reservation = ConnectionMemory::new(permit).empty_reservation();
         let presence = &ClientPresence::default();
         let input = &mut BytesMut::new();
-        let target = ReplyTarget { stream: &mut stream, slot: &mut slot, input, held_bytes: 0, presence };
+        let target = ReplyTarget {
+            stream: &mut stream,
+            reservation: &mut reservation,
+            input,
+            held_bytes: 0,
+            presence,
+        };
         let mut replies = BytesMut::from("+OK\r\n");
         let mut out = ReplyWriter::new(&mut replies, target);
         let command = Box::pin(async move {
@@ -251,7 +257,7 @@ mod tests {
         let mut stream: Box<dyn Duplex> = Box::new(ours);
         let connections = Connections::new(1, 64 << 20);
         let permit = connections.admit(ClientConnection::local(Protocol::Redis)).unwrap();
-        let mut slot = ConnectionMemory::new(permit).empty_reservation();
+        let mut reservation = ConnectionMemory::new(permit).empty_reservation();
         let client = async move {
             theirs.write_all(&vec![b'q'; SENT]).await.unwrap();
             let mut replies = vec![0; SENT];
@@ -261,7 +267,7 @@ mod tests {
         let (mut replies, mut input) = (BytesMut::from(&vec![b'r'; SENT][..]), BytesMut::new());
         let target = ReplyTarget {
             stream: &mut stream,
-            slot: &mut slot,
+            reservation: &mut reservation,
             input: &mut input,
             held_bytes: 0,
             presence: &ClientPresence::default(),

@@ -89,8 +89,8 @@ pub struct Connection<S, T> {
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
     /// Creates the state of an accepted connection.
-    pub fn new(stream: T, slot: ConnectionPermit, limits: Limits, store: S) -> Self {
-        let held = ConnectionMemory::new(slot);
+    pub fn new(stream: T, permit: ConnectionPermit, limits: Limits, store: S) -> Self {
+        let held = ConnectionMemory::new(permit);
         let (input, output) = tokio::io::split(stream);
         Self {
             limits,
@@ -317,10 +317,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
         self.start_closing(incomplete.then(|| response::error(Code::BadRequest, message)));
     }
 
-    fn start_closing(&mut self, farewell: Option<Vec<u8>>) {
+    fn start_closing(&mut self, final_response: Option<Vec<u8>>) {
         self.closing = true;
         self.blocked = None;
-        self.final_response = farewell;
+        self.final_response = final_response;
         self.reader = LineReader::new(self.limits.line_bytes, self.limits.line_fields);
         self.input_buffer = Vec::new();
         self.parsed = 0;
@@ -330,8 +330,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
         if !self.closing {
             return false;
         }
-        if let Some(farewell) = self.final_response.take() {
-            self.pipeline.push_response(farewell);
+        if let Some(final_response) = self.final_response.take() {
+            self.pipeline.push_response(final_response);
         }
         self.pipeline.is_empty() && self.unsent_bytes() == 0
     }

@@ -76,7 +76,7 @@ pub struct PendingCommand {
     command: Command,
     /// The memory that its line takes.
     bytes: usize,
-    portion: MemoryReservation,
+    reservation: MemoryReservation,
 }
 
 struct FinishedCommand {
@@ -89,7 +89,7 @@ struct FinishedCommand {
 #[derive(Debug)]
 pub struct Response {
     bytes: Vec<u8>,
-    portion: MemoryReservation,
+    reservation: MemoryReservation,
 }
 
 impl<S: Store> Pipeline<S> {
@@ -134,15 +134,15 @@ impl<S: Store> Pipeline<S> {
     pub fn pending(&self, command: Command, bytes: usize, turn: Option<RequestTurn>) -> PendingCommand {
         let operations = if let Command::Batch(pairs) = &command { pairs.len() } else { 0 };
         let bytes = bytes + operations * OPERATION_BYTES;
-        let mut portion = self.held.empty_reservation();
-        portion.turn = turn;
-        PendingCommand { command, bytes, portion }
+        let mut reservation = self.held.empty_reservation();
+        reservation.turn = turn;
+        PendingCommand { command, bytes, reservation }
     }
 
     /// Starts a command, or returns it if it must wait for earlier commands.
     pub fn start(&mut self, mut arrived: PendingCommand) -> Result<(), PendingCommand> {
         // Accounted for before the command starts, because a waiting command takes memory too.
-        if arrived.portion.resize(arrived.bytes).is_err() {
+        if arrived.reservation.resize(arrived.bytes).is_err() {
             self.push_response(self.failures.encode(&failure::memory_limit_reached()));
             return Ok(());
         }
@@ -167,7 +167,7 @@ impl<S: Store> Pipeline<S> {
             *(if writes { &mut used.writers } else { &mut used.readers }) += 1;
         }
         self.exclusive = alone;
-        let mut response = self.run(arrived.command, arrived.portion);
+        let mut response = self.run(arrived.command, arrived.reservation);
         // Polled once, so that an immediate refusal is known before the next command starts.
         let response = match (&mut response).now_or_never() {
             Some(response) => std::future::ready(response).left_future(),
@@ -180,7 +180,7 @@ impl<S: Store> Pipeline<S> {
 
     /// Adds a response after those of the running commands.
     pub fn push_response(&mut self, bytes: Vec<u8>) {
-        let answer = Response { bytes, portion: self.held.empty_reservation() };
+        let answer = Response { bytes, reservation: self.held.empty_reservation() };
         let finished = FinishedCommand { answer, keys: Vec::new(), writes: false };
         self.running.push_back(std::future::ready(finished).boxed());
     }
@@ -203,25 +203,25 @@ impl<S: Store> Pipeline<S> {
         Some(answer)
     }
 
-    fn run(&self, command: Command, mut portion: MemoryReservation) -> BoxFuture<'static, Response> {
+    fn run(&self, command: Command, mut reservation: MemoryReservation) -> BoxFuture<'static, Response> {
         let failures = self.failures.clone();
         match command {
             Command::Auth(name, secret) => {
                 let login = self.store.log_in(name, secret);
-                async move { failures.complete(login.await.map(|()| OK.to_vec()), portion) }.boxed()
+                async move { failures.complete(login.await.map(|()| OK.to_vec()), reservation) }.boxed()
             }
-            Command::Ping => std::future::ready(failures.complete(Ok(PONG.to_vec()), portion)).boxed(),
+            Command::Ping => std::future::ready(failures.complete(Ok(PONG.to_vec()), reservation)).boxed(),
             Command::Range(first, end) => {
                 let store = self.store.clone();
                 async move {
-                    let answer = range::range(&store, first, end, &mut portion).await;
-                    failures.complete(answer, portion)
+                    let answer = range::range(&store, first, end, &mut reservation).await;
+                    failures.complete(answer, reservation)
                 }
                 .boxed()
             }
-            Command::ClusterStatus => self.cluster_status(cluster::status, portion),
-            Command::ClusterNodes => self.cluster_status(cluster::nodes, portion),
-            Command::ClusterLeader => self.cluster_status(cluster::leader, portion),
+            Command::ClusterStatus => self.cluster_status(cluster::status, reservation),
+            Command::ClusterNodes => self.cluster_status(cluster::nodes, reservation),
+            Command::ClusterLeader => self.cluster_status(cluster::leader, reservation),
             Command::Get(key) => {
                 let started = self.store.begin(GetRequest { key, ..GetRequest::default() }.into());
                 async move {
@@ -229,7 +229,7 @@ impl<S: Store> Pipeline<S> {
                         // Reserved first, because the response can be four times as long as the value.
                         Ok(Some(item))
                             if item.value.len() > SHORT_RESPONSE_BYTES
-                                && portion.resize(escaped_len(&item.value)).is_err() =>
+                                && reservation.resize(escaped_len(&item.value)).is_err() =>
                         {
                             Err(failure::memory_limit_reached())
                         }
@@ -237,19 +237,19 @@ impl<S: Store> Pipeline<S> {
                         Ok(None) => Ok(NOT_FOUND.to_vec()),
                         Err(failure) => Err(failure),
                     };
-                    failures.complete(answer, portion)
+                    failures.complete(answer, reservation)
                 }
                 .boxed()
             }
             Command::Delete(key) => {
                 let encode = |done: DeleteResponse| if done.deleted { OK } else { NOT_FOUND }.to_vec();
-                self.operation(DeleteRequest { key, ..DeleteRequest::default() }, encode, portion)
+                self.operation(DeleteRequest { key, ..DeleteRequest::default() }, encode, reservation)
             }
-            Command::Put(key, value) => self.operation(put(key, value), |_| OK.to_vec(), portion),
+            Command::Put(key, value) => self.operation(put(key, value), |_| OK.to_vec(), reservation),
             Command::Batch(pairs) => {
                 let operations = pairs.into_iter().map(|(key, value)| put(key, value).into()).collect();
                 let batch = BatchRequest { operations, ..BatchRequest::default() };
-                self.operation(batch, move |batch| encode_batch(&batch.results, &failures), portion)
+                self.operation(batch, move |batch| encode_batch(&batch.results, &failures), reservation)
             }
         }
     }
@@ -258,22 +258,22 @@ impl<S: Store> Pipeline<S> {
         &self,
         operation: O,
         encode: impl FnOnce(O::Response) -> Vec<u8> + Send + 'static,
-        portion: MemoryReservation,
+        reservation: MemoryReservation,
     ) -> BoxFuture<'static, Response> {
         // Started here and not at the first poll, so that writes keep their order.
         let started = self.store.begin(operation.into());
         let failures = self.failures.clone();
-        async move { failures.complete(O::response(started.await).map(encode), portion) }.boxed()
+        async move { failures.complete(O::response(started.await).map(encode), reservation) }.boxed()
     }
 
     fn cluster_status(
         &self,
         encode: fn(&proto::v1::StatusResponse) -> Vec<u8>,
-        portion: MemoryReservation,
+        reservation: MemoryReservation,
     ) -> BoxFuture<'static, Response> {
         let status = self.store.status();
         let failures = self.failures.clone();
-        async move { failures.complete(status.await.map(|status| encode(&status)), portion) }.boxed()
+        async move { failures.complete(status.await.map(|status| encode(&status)), reservation) }.boxed()
     }
 }
 
@@ -281,7 +281,7 @@ impl Response {
     /// Returns the encoded response and releases its memory accounting. The caller must account for
     /// it.
     pub fn into_bytes(self) -> Vec<u8> {
-        drop(self.portion);
+        drop(self.reservation);
         self.bytes
     }
 }
@@ -298,13 +298,13 @@ impl Failures {
 
     /// A complete response. If the node's connections exceed their memory limit, a long response is
     /// replaced by an error: only reads have long responses, and a read can be repeated.
-    fn complete(&self, result: Result<Vec<u8>, Failure>, mut portion: MemoryReservation) -> Response {
+    fn complete(&self, result: Result<Vec<u8>, Failure>, mut reservation: MemoryReservation) -> Response {
         let mut bytes = result.unwrap_or_else(|failure| self.encode(&failure));
         // The request is already freed, so most writes take less memory now than before.
-        if portion.resize(bytes.capacity()).is_err() && bytes.len() > SHORT_RESPONSE_BYTES {
+        if reservation.resize(bytes.capacity()).is_err() && bytes.len() > SHORT_RESPONSE_BYTES {
             bytes = self.encode(&failure::memory_limit_reached());
         }
-        Response { bytes, portion }
+        Response { bytes, reservation }
     }
 }
 

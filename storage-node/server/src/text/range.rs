@@ -15,12 +15,12 @@ pub const MAX_ITEMS: usize = 100_000;
 /// The most encoded bytes in a response. A single item may exceed it.
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// Reads a range. `portion` accounts for the memory of the response.
+/// Reads a range. `reservation` accounts for the memory of the response.
 pub async fn range<S: Store>(
     store: &S,
     first: Bytes,
     end: Bytes,
-    portion: &mut MemoryReservation,
+    reservation: &mut MemoryReservation,
 ) -> Result<Vec<u8>, Failure> {
     // The items are encoded only if all of them fit, because lines can be four times as long.
     let (mut items, mut bytes) = (Vec::new(), 0);
@@ -35,7 +35,7 @@ pub async fn range<S: Store>(
             }
             items.push((item.key, value));
         }
-        if portion.resize(bytes + size_of_val(items.as_slice())).is_err() {
+        if reservation.resize(bytes + size_of_val(items.as_slice())).is_err() {
             return Err(failure::memory_limit_reached());
         }
         if page.cursor.is_empty() {

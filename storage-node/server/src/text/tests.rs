@@ -133,9 +133,9 @@ fn rules() -> Limits {
 fn connect<S: Store>(store: &S, rules: Limits) -> Client {
     let (stream, theirs) = duplex(4096);
     let connections = Connections::new(10, 64 << 20);
-    let slot = connections.admit(ClientConnection::local(Protocol::Text)).unwrap();
+    let permit = connections.admit(ClientConnection::local(Protocol::Text)).unwrap();
     let stop = CancellationToken::new();
-    let served = tokio::spawn(Connection::new(theirs, slot, rules, store.clone()).run(stop.clone()));
+    let served = tokio::spawn(Connection::new(theirs, permit, rules, store.clone()).run(stop.clone()));
     Client { stream, connections, stop, served }
 }
 

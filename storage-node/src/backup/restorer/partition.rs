@@ -14,7 +14,7 @@ use state_machine::partition::Descriptor;
 use state_machine::partition::restore::{RestoreMarker, restored_group, restored_item};
 
 use super::changes::ChangeReader;
-use super::table::{TableBackup, share};
+use super::table::{TableBackup, fraction_of};
 use super::{RestoreError, Restorer, Target};
 use crate::backup::item::BucketScan;
 use crate::raft::network::scratch::Scratch;
@@ -211,7 +211,7 @@ impl PartitionRestore {
         };
         let current = self.bucket.as_ref().map_or(0, |bucket| {
             let bytes = self.table.bytes_of(BucketRange { first: next, last: next });
-            share(bytes, bucket.items, bucket.saved.items.saturating_add(bucket.saved.tree_nodes))
+            fraction_of(bytes, bucket.items, bucket.saved.items.saturating_add(bucket.saved.tree_nodes))
         });
         complete + current
     }

@@ -84,7 +84,7 @@ impl TableBackup {
         let (first, last) = (u32::from(buckets.first.0), u32::from(buckets.last.0));
         let bytes = self.table.files.iter().map(|file| {
             let common = (last.min(file.last_bucket) + 1).saturating_sub(first.max(file.first_bucket));
-            share(
+            fraction_of(
                 file.bytes,
                 common.into(),
                 u64::from(file.last_bucket.saturating_sub(file.first_bucket)) + 1,
@@ -94,8 +94,8 @@ impl TableBackup {
     }
 }
 
-/// A part of a number of bytes.
-pub(super) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
+/// A fraction of a number of bytes.
+pub(super) fn fraction_of(bytes: u64, part: u64, whole: u64) -> u64 {
     let part = u128::from(bytes) * u128::from(part.min(whole));
-    part.checked_div(whole.into()).map_or(0, |share| share as u64)
+    part.checked_div(whole.into()).map_or(0, |bytes| bytes as u64)
 }

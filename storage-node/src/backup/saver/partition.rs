@@ -74,11 +74,11 @@ impl PinnedPartition {
     /// The approximate size of the items and tree nodes of a bucket.
     pub fn approximate_bytes(&self, bucket: Bucket) -> u64 {
         let item_bytes = |bucket| self.state.approximate_bytes(&[keys::items_of(self.table, bucket)]);
-        let share = || item_bytes(SHARED_BUCKET) / u64::from(self.owned.bucket_count.get());
+        let mean_bytes = || item_bytes(SHARED_BUCKET) / u64::from(self.owned.bucket_count.get());
         let items = match (self.owned.layout.is(ItemOrder::ByBucket), bucket) {
             (true, _) => item_bytes(bucket),
-            (false, SHARED_BUCKET) => share(),
-            (false, _) => share() + item_bytes(bucket),
+            (false, SHARED_BUCKET) => mean_bytes(),
+            (false, _) => mean_bytes() + item_bytes(bucket),
         };
         items + self.state.approximate_bytes(&[keys::tree_nodes_of(self.table, bucket)])
     }

@@ -24,7 +24,7 @@ use crate::raft::min_log_index::MinLogIndex;
 use crate::raft::network::peers::Peers;
 use crate::raft::network::raft_endpoint::RaftEndpoint;
 use crate::raft::network::vote_guard::VoteGuard;
-use crate::raft::proposals::{Evaluation, Proposals, Proposer};
+use crate::raft::proposals::{EvaluationDriver, Proposals, Proposer};
 use crate::raft::raft_state_machine::StateMachine;
 use crate::raft::timers::endpoint::TimersEndpoint;
 use crate::raft::timers::{self, Timers};
@@ -184,8 +184,8 @@ impl Group {
             stamp: Arc::clone(&stamp),
             metrics,
         };
-        let evaluation = Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone());
-        let proposer = tokio::spawn(proposer.run(evaluation));
+        let driver = EvaluationDriver::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone());
+        let proposer = tokio::spawn(proposer.run(driver));
         Ok(Arc::new(Self {
             group,
             replica,

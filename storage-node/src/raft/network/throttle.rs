@@ -39,7 +39,7 @@ impl SnapshotThrottle {
         bucket.bytes = bucket.bytes.max(0.0);
     }
 
-    /// Waits until this many bytes may be sent. Each caller waits for its own share, so callers are
+    /// Waits until this many bytes may be sent. Each caller waits for its own bytes, so callers are
     /// served in order.
     pub async fn take(&self, bytes: usize) {
         let pause = self.bucket.lock().take(bytes);

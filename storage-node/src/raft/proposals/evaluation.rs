@@ -29,8 +29,8 @@ const COPIES_OF_EFFECTS: usize = 6;
 /// Many entries with larger effects in one append would delay other tables.
 const MAX_LAGGING_EFFECT_BYTES: usize = 192 << 10;
 
-/// Creates the entries of a group.
-pub struct Evaluation {
+/// Creates the entries of a group. It gives each evaluation its thread and its memory.
+pub struct EvaluationDriver {
     group: PartitionId,
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
@@ -77,7 +77,7 @@ struct Job {
     bounds: Bounds,
 }
 
-impl Evaluation {
+impl EvaluationDriver {
     pub fn new(
         group: PartitionId,
         engine: Arc<dyn StateEngine>,

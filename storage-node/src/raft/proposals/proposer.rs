@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::decision::{Decision, Inputs, OVERDUE_AFTER, decide};
 use super::pacer::Pacer;
-use super::{Evaluation, MAX_ENTRY_BYTES, Proposals, STALL_TIMEOUT, submit};
+use super::{EvaluationDriver, MAX_ENTRY_BYTES, Proposals, STALL_TIMEOUT, submit};
 use crate::admission::EntryLimits;
-use crate::admission::fair_share::{Lease, MIN_SHARED_BYTES};
+use crate::admission::fair_share::{MIN_SHARED_BYTES, Turn};
 use crate::memory::Reservation;
 use crate::observability::metrics::Metrics;
 use crate::raft::group::RaftHandle;
@@ -37,7 +37,7 @@ const NETWORK_BYTES_PER_MICROSECOND: usize = 256;
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What an entry in flight holds: a part of its table's share if it is large, and a slot of the node.
-type Turn = (Option<Lease<TableId>>, Lease<()>);
+type EntryTurn = (Option<Turn<TableId>>, Turn<()>);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
@@ -62,10 +62,10 @@ pub struct Proposer {
 
 impl Proposer {
     /// Proposes entries until the queue is closed.
-    pub async fn run(self, mut evaluation: Evaluation) {
+    pub async fn run(self, mut driver: EvaluationDriver) {
         let proposals = &*self.proposals;
         let mut results = FuturesOrdered::new();
-        let mut in_flight = VecDeque::<(Instant, Option<Turn>)>::new();
+        let mut in_flight = VecDeque::<(Instant, Option<EntryTurn>)>::new();
         let mut pacer = Pacer::new(clock::now());
         let mut next_lookup = clock::now();
         // The size of effects is known only after the turn. So that of the previous ones stands in for it.
@@ -81,18 +81,18 @@ impl Proposer {
             let limits = self.limits(backlog.map(|backlog| backlog.bytes), now);
             let ignores_effects = !simulation::is_enabled(Rule::EffectsNeedTheirBase);
             if ignores_effects {
-                evaluation.reset();
+                driver.reset();
             }
             let decision = decide(Inputs {
                 now,
                 backlog,
                 entries_in_flight: in_flight.len(),
                 oldest: in_flight.front().map(|(at, _)| *at),
-                knows_effects: evaluation.can_continue() || ignores_effects,
+                knows_effects: driver.can_continue() || ignores_effects,
                 max_entry_bytes: limits.entry_bytes,
                 pacer: &pacer,
             });
-            let memory = evaluation.awaited_memory();
+            let memory = driver.awaited_memory();
             let turn = self.turn(limits, pacer.round_trip, effect_bytes);
             let turns = async { (memory.await, turn.await) };
             tokio::select! {
@@ -100,9 +100,9 @@ impl Proposer {
                 Some((written, receivers)) = results.next() => {
                     in_flight.pop_front().inspect(|(at, _)| pacer.record_latency(at.elapsed()));
                     proposals.complete_entry();
-                    proposals.put_back(evaluation.complete(written, receivers));
+                    proposals.put_back(driver.complete(written, receivers));
                     if in_flight.is_empty() {
-                        evaluation.reset();
+                        driver.reset();
                     }
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
@@ -110,13 +110,13 @@ impl Proposer {
                     let Some(taken) = proposals.take(limits.entry_bytes) else { continue };
                     self.leadership.renew_lease().await;
                     let count = taken.len();
-                    let entry = evaluation.entry(taken, (self.stamp)(), limits.entry_bytes, memory).await;
+                    let entry = driver.entry(taken, (self.stamp)(), limits.entry_bytes, memory).await;
                     let Ok(mut entry) = entry.map_err(|waiting| proposals.put_back(waiting)) else {
                         proposals.complete_entry();
                         continue;
                     };
                     effect_bytes = entry.effect_bytes;
-                    self.leadership.lease.let_followers_lag(evaluation.followers_may_lag(&entry));
+                    self.leadership.lease.let_followers_lag(driver.followers_may_lag(&entry));
                     inject_bugs(&mut entry.batch, in_flight.len());
                     self.metrics.entries_proposed.inc();
                     self.metrics.commands_proposed.inc_by((count - entry.rest.len()) as u64);
@@ -162,7 +162,7 @@ impl Proposer {
     }
 
     /// Waits until the table and the node may have the next entry in flight.
-    async fn turn(&self, limits: Limits, round_trip: Duration, effect_bytes: usize) -> Option<Turn> {
+    async fn turn(&self, limits: Limits, round_trip: Duration, effect_bytes: usize) -> Option<EntryTurn> {
         let (table, lifetime) = (self.table?, round_trip + OVERDUE_AFTER);
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
         let bytes = || {

@@ -21,7 +21,7 @@ fn assert_nothing_changes(world: &mut World, seconds: u64) {
     assert_eq!(world.run(seconds), Changes::default(), "\n{}", world.cluster.render());
 }
 
-/// The largest distance of a node's bytes from the mean, as a share of it.
+/// The largest distance of a node's bytes from the mean, as a fraction of it.
 fn deviation(world: &World) -> f64 {
     let bytes = world.bytes_by_node();
     let mean = bytes.iter().sum::<u64>() as f64 / bytes.len() as f64;
