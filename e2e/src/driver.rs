@@ -19,19 +19,19 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::TIMEOUT;
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 
 /// A running driver. Dropping it kills its process.
 #[derive(Debug)]
 pub struct Driver {
     process: Mutex<Child>,
     input: Mutex<Option<ChildStdin>>,
-    pending: Arc<Pending>,
+    pending: Arc<PendingCalls>,
     last_id: AtomicU64,
 }
 
 /// Where the results of the calls in flight go, by the id of the call.
-type Pending = Unpoisoned<HashMap<u64, mpsc::UnboundedSender<Value>>>;
+type PendingCalls = UnpoisonedMutex<HashMap<u64, mpsc::UnboundedSender<Value>>>;
 
 /// A call in flight.
 #[derive(Debug)]
@@ -51,12 +51,12 @@ pub struct CallError {
 
 /// Bytes in JSON: a string if they are valid UTF-8, otherwise `{"hex":"ff00"}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Encoded", into = "Encoded")]
+#[serde(try_from = "EncodedBytes", into = "EncodedBytes")]
 pub struct JsonBytes(pub Bytes);
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-enum Encoded {
+enum EncodedBytes {
     Text(String),
     Hex { hex: String },
 }
@@ -74,7 +74,7 @@ impl Driver {
             .with_context(|| format!("cannot run {}", program.display()))?;
         let output = process.stdout.take().context("it has no standard output")?;
         let input = process.stdin.take();
-        let pending = Arc::new(Pending::default());
+        let pending = Arc::new(PendingCalls::default());
         tokio::spawn(receive(output, Arc::clone(&pending)));
         Ok(Self {
             process: Mutex::new(process),
@@ -148,7 +148,7 @@ impl Call {
 }
 
 /// Distributes the results of a driver until it exits.
-async fn receive(output: ChildStdout, pending: Arc<Pending>) {
+async fn receive(output: ChildStdout, pending: Arc<PendingCalls>) {
     let mut lines = BufReader::new(output).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         let Ok(result) = serde_json::from_str::<Value>(&line) else {
@@ -176,7 +176,7 @@ impl fmt::Display for CallError {
 
 impl std::error::Error for CallError {}
 
-impl From<JsonBytes> for Encoded {
+impl From<JsonBytes> for EncodedBytes {
     fn from(JsonBytes(bytes): JsonBytes) -> Self {
         match std::str::from_utf8(&bytes) {
             Ok(text) => Self::Text(text.to_owned()),
@@ -185,13 +185,13 @@ impl From<JsonBytes> for Encoded {
     }
 }
 
-impl TryFrom<Encoded> for JsonBytes {
+impl TryFrom<EncodedBytes> for JsonBytes {
     type Error = ParseIntError;
 
-    fn try_from(encoded: Encoded) -> Result<Self, ParseIntError> {
+    fn try_from(encoded: EncodedBytes) -> Result<Self, ParseIntError> {
         let hex = match encoded {
-            Encoded::Text(text) => return Ok(Self(text.into())),
-            Encoded::Hex { hex } => hex,
+            EncodedBytes::Text(text) => return Ok(Self(text.into())),
+            EncodedBytes::Hex { hex } => hex,
         };
         let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2).unwrap_or_default(), 16);
         Ok(Self((0..hex.len()).step_by(2).map(byte).collect::<Result<Vec<_>, _>>()?.into()))

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use guarded::Unpoisoned;
+use guarded::UnpoisonedMutex;
 use tokio::time::Instant;
 use trilith_client::Condition;
 
@@ -61,7 +61,7 @@ struct Read<Item = Option<(String, u64)>> {
 #[derive(Debug)]
 pub struct History {
     start: Instant,
-    keys: Unpoisoned<BTreeMap<String, KeyHistory>>,
+    keys: UnpoisonedMutex<BTreeMap<String, KeyHistory>>,
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +93,7 @@ pub struct Counts {
 
 impl Default for History {
     fn default() -> Self {
-        Self { start: Instant::now(), keys: Unpoisoned::default() }
+        Self { start: Instant::now(), keys: UnpoisonedMutex::default() }
     }
 }
 

@@ -46,7 +46,7 @@ use kube::{Api, Client, ResourceExt as _};
 
 pub use stage::Stage;
 
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 
 /// The Kubernetes cluster that all scenarios share.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ pub struct Kubernetes {
     /// The registry of the images.
     pub registry: String,
     /// The values of the last chart installation.
-    installed_values: Arc<Unpoisoned<Option<Vec<String>>>>,
+    installed_values: Arc<UnpoisonedMutex<Option<Vec<String>>>>,
 }
 
 impl Kubernetes {

@@ -11,7 +11,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use trilith_client::{PutOptions, Table};
 
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 use crate::history::{History, Outcome, Write};
 use crate::workload::outcome_of;
 
@@ -21,7 +21,7 @@ const KEYS: u64 = 64;
 /// A running open-loop load.
 #[derive(Debug)]
 pub struct OpenLoopLoad {
-    progress: Arc<Unpoisoned<Progress>>,
+    progress: Arc<UnpoisonedMutex<Progress>>,
     stop: Arc<AtomicBool>,
     writes: JoinHandle<()>,
 }
@@ -54,7 +54,7 @@ impl Default for Progress {
 impl OpenLoopLoad {
     /// Starts the load with one write per interval.
     pub fn start(table: Table, history: Arc<History>, period: Duration) -> Self {
-        let (progress, stop) = (Arc::new(Unpoisoned::default()), Arc::new(AtomicBool::new(false)));
+        let (progress, stop) = (Arc::new(UnpoisonedMutex::default()), Arc::new(AtomicBool::new(false)));
         let worker = Worker { table, history, progress: Arc::clone(&progress) };
         let writes = tokio::spawn(worker.run(period, Arc::clone(&stop)));
         Self { progress, stop, writes }
@@ -91,7 +91,7 @@ impl OpenLoopLoad {
 struct Worker {
     table: Table,
     history: Arc<History>,
-    progress: Arc<Unpoisoned<Progress>>,
+    progress: Arc<UnpoisonedMutex<Progress>>,
 }
 
 impl Worker {

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use trilith_client::{Compare, Condition, Error, Operation, OperationResult, PutOptions, Table, Txn};
 
 use crate::history::Outcome;
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 use crate::workload::outcome_of;
 
 const ACCOUNTS: usize = 3;
@@ -62,7 +62,7 @@ struct LedgerHistory {
 /// A running check: several writers transfer amounts in each ledger.
 #[derive(Debug)]
 pub struct SerializabilityCheck {
-    histories: Vec<Arc<Unpoisoned<LedgerHistory>>>,
+    histories: Vec<Arc<UnpoisonedMutex<LedgerHistory>>>,
     stop: Arc<AtomicBool>,
     writers: JoinSet<()>,
 }
@@ -72,7 +72,7 @@ struct Writer {
     number: u64,
     ledger: usize,
     table: Table,
-    history: Arc<Unpoisoned<LedgerHistory>>,
+    history: Arc<UnpoisonedMutex<LedgerHistory>>,
     random: StdRng,
     transfers: u64,
 }
@@ -83,7 +83,7 @@ impl SerializabilityCheck {
         let mut check = Self { histories: Vec::new(), stop: Arc::default(), writers: JoinSet::new() };
         let mut number = 0;
         for ledger in 0..count {
-            let notes = Arc::<Unpoisoned<LedgerHistory>>::default();
+            let notes = Arc::<UnpoisonedMutex<LedgerHistory>>::default();
             for table in tables {
                 number += 1;
                 let writer = Writer {
@@ -202,7 +202,7 @@ fn account_key(ledger: usize, account: usize) -> String {
 async fn read_ledger(
     table: &Table,
     ledger: usize,
-    history: &Unpoisoned<LedgerHistory>,
+    history: &UnpoisonedMutex<LedgerHistory>,
 ) -> Result<(LedgerState, Option<u64>), Error> {
     let keys = std::iter::once(head_key(ledger));
     let keys = keys.chain((0..ACCOUNTS).map(|account| account_key(ledger, account)));

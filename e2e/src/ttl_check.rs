@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use trilith_client::{PutOptions, Table};
 
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 
 /// The range of TTLs.
 const TTL_MS: std::ops::Range<u64> = 2_000..12_000;
@@ -40,7 +40,7 @@ pub struct TtlCheck {
 struct Results {
     present: AtomicU64,
     expired: AtomicU64,
-    violations: Unpoisoned<Vec<String>>,
+    violations: UnpoisonedMutex<Vec<String>>,
 }
 
 /// The result of the check.

@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
 use trilith_client::{Client, Condition, Error, GetOptions, PutOptions, Table};
 
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 use crate::history::{History, Outcome, Write};
 use crate::watchers;
 
@@ -94,7 +94,7 @@ impl Keys for Table {
 pub struct RunningLoad {
     /// The history of all operations.
     pub history: Arc<History>,
-    errors: Arc<Unpoisoned<Vec<String>>>,
+    errors: Arc<UnpoisonedMutex<Vec<String>>>,
     stop: Arc<AtomicBool>,
     workers: JoinSet<()>,
 }
@@ -114,7 +114,7 @@ impl Load {
 
     /// The same with clients that already have their table and deadline.
     pub fn start_on(&self, tables: &[impl Keys], history: Arc<History>, pause: Duration) -> RunningLoad {
-        let (errors, stop) = (Arc::new(Unpoisoned::default()), Arc::new(AtomicBool::new(false)));
+        let (errors, stop) = (Arc::new(UnpoisonedMutex::default()), Arc::new(AtomicBool::new(false)));
         let mut workers = JoinSet::new();
         for (worker, table) in (0..self.writers + self.readers).zip(tables.iter().cycle()) {
             let worker = Worker {
@@ -161,7 +161,7 @@ struct Worker<K> {
     history: Arc<History>,
     random: StdRng,
     written: u64,
-    errors: Arc<Unpoisoned<Vec<String>>>,
+    errors: Arc<UnpoisonedMutex<Vec<String>>>,
     pause: Duration,
     bug: Option<ClientBug>,
 }

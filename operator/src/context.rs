@@ -42,7 +42,7 @@ pub struct Context {
     pub fault: Option<Fault>,
     /// When the `ServiceMonitor` of each cluster was last applied. `ServiceMonitors` are not
     /// watched, so this prevents a request in every reconcile.
-    pub monitored: Mutex<BTreeMap<NamespacedName, Monitored>>,
+    pub monitored: Mutex<BTreeMap<NamespacedName, MonitorUpdate>>,
     /// The end of the newest event of each cluster that was published as a Kubernetes Event, in
     /// milliseconds since 1970.
     pub published_until_ms: Mutex<BTreeMap<NamespacedName, u64>>,
@@ -53,7 +53,7 @@ pub struct Context {
 
 /// The last update of a cluster's `ServiceMonitor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Monitored {
+pub struct MonitorUpdate {
     /// The generation of the spec.
     pub generation: i64,
     /// Whether the API server knows the kind `ServiceMonitor`.

@@ -10,12 +10,12 @@ use std::str::FromStr;
 /// The step at which the operator exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    when: When,
+    when: FaultTiming,
     step: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum When {
+enum FaultTiming {
     Before,
     After,
 }
@@ -28,9 +28,9 @@ impl FromStr for Fault {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (when, step) = match text.split_once(':') {
-            None => (When::After, text),
-            Some(("before", step)) => (When::Before, step),
-            Some(("after", step)) => (When::After, step),
+            None => (FaultTiming::After, text),
+            Some(("before", step)) => (FaultTiming::Before, step),
+            Some(("after", step)) => (FaultTiming::After, step),
             Some((other, _)) => return Err(format!("{other:?} is invalid: use before or after")),
         };
         if step.is_empty() {
@@ -42,15 +42,15 @@ impl FromStr for Fault {
 
 /// Exits the process if the fault point is right before this step.
 pub fn before(fault: Option<&Fault>, step: &str) {
-    exit_if_matching(fault, When::Before, step);
+    exit_if_matching(fault, FaultTiming::Before, step);
 }
 
 /// Exits the process if the fault point is right after this step.
 pub fn after(fault: Option<&Fault>, step: &str) {
-    exit_if_matching(fault, When::After, step);
+    exit_if_matching(fault, FaultTiming::After, step);
 }
 
-fn exit_if_matching(fault: Option<&Fault>, when: When, step: &str) {
+fn exit_if_matching(fault: Option<&Fault>, when: FaultTiming, step: &str) {
     if fault.is_some_and(|fault| fault.when == when && fault.step == step) {
         tracing::warn!(step, "exiting at the fault point");
         std::process::exit(EXIT_STATUS);

@@ -23,7 +23,7 @@ const MAX_CONCURRENT_RECONCILES: u16 = 16;
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// A kind of resource that has a controller.
-pub trait Reconciled: ManagedObject + Send + Sync {
+pub trait ReconciledResource: ManagedObject + Send + Sync {
     /// Whether a paused resource is still reconciled, to update its status.
     const REPORTS_WHILE_PAUSED: bool = false;
 
@@ -34,7 +34,7 @@ pub trait Reconciled: ManagedObject + Send + Sync {
     fn needs_finalizer(&self, pass: &Pass<'_>) -> bool;
 
     /// Moves towards the spec, or cleans up if the resource is being deleted.
-    fn reconcile(&self, pass: &Pass<'_>) -> impl Future<Output = kube::Result<Next>> + Send;
+    fn reconcile(&self, pass: &Pass<'_>) -> impl Future<Output = kube::Result<NextReconcile>> + Send;
 
     /// Removes what the operator remembers of a deleted resource.
     fn forget(_: &Context, _: &NamespacedName) {}
@@ -53,7 +53,7 @@ pub struct Pass<'a> {
 
 /// When a resource is reconciled again. A change of it always triggers a reconcile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum NextReconcile {
     /// The reconcile has succeeded.
     After(Duration),
     /// It waits for something, which counts neither as a success nor as a failure.
@@ -64,13 +64,17 @@ pub enum Next {
     Done,
 }
 
-impl Next {
+impl NextReconcile {
     /// The longest delay is short enough for a user who waits after a correction.
     pub const FAILED: Self = Self::Backoff(Duration::from_secs(2), Duration::from_secs(30));
 }
 
 /// Runs the controller of a kind until it is stopped.
-pub async fn run<K: Reconciled>(controller: Controller<K>, context: &Arc<Context>, stop: &CancellationToken) {
+pub async fn run<K: ReconciledResource>(
+    controller: Controller<K>,
+    context: &Arc<Context>,
+    stop: &CancellationToken,
+) {
     let reconcile = |resource: Arc<K>, context: Arc<Context>| async move {
         context.metrics.reconcile(&K::kind(&()));
         reconcile_at(&*resource, &context, Timestamp::now()).await
@@ -78,7 +82,7 @@ pub async fn run<K: Reconciled>(controller: Controller<K>, context: &Arc<Context
     let on_error = |resource: Arc<K>, error: &kube::Error, context: Arc<Context>| {
         context.metrics.error(&K::kind(&()));
         tracing::warn!(%error, kind = %K::kind(&()), name = resource.name_any(), "a reconcile has failed");
-        schedule::<K>(&context, caches::namespaced_name(&*resource), Next::FAILED)
+        schedule::<K>(&context, caches::namespaced_name(&*resource), NextReconcile::FAILED)
     };
     let config = Config::default().concurrency(MAX_CONCURRENT_RECONCILES).debounce(DEBOUNCE);
     let controller = controller.with_config(config).graceful_shutdown_on(stop.clone().cancelled_owned());
@@ -95,7 +99,7 @@ pub async fn run<K: Reconciled>(controller: Controller<K>, context: &Arc<Context
     results.await;
 }
 
-pub async fn reconcile_at<K: Reconciled>(
+pub async fn reconcile_at<K: ReconciledResource>(
     resource: &K,
     context: &Context,
     now: Timestamp,
@@ -117,7 +121,7 @@ pub async fn reconcile_at<K: Reconciled>(
         objects::set_finalizer(&context.client, &mut resource, is_needed).await?;
     }
     let next = Box::pin(resource.reconcile(&pass)).await?;
-    if is_deleted && next == Next::Done {
+    if is_deleted && next == NextReconcile::Done {
         objects::set_finalizer(&context.client, &mut resource, false).await?;
         return Ok(forget::<K>(context, key));
     }
@@ -129,24 +133,26 @@ pub fn is_paused(resource: &impl ResourceExt) -> bool {
     resource.annotations().get(PAUSED).is_some_and(|value| value != "false")
 }
 
-fn forget<K: Reconciled>(context: &Context, key: NamespacedName) -> Action {
+fn forget<K: ReconciledResource>(context: &Context, key: NamespacedName) -> Action {
     K::forget(context, &key);
-    schedule::<K>(context, key, Next::Done)
+    schedule::<K>(context, key, NextReconcile::Done)
 }
 
-fn schedule<K: Reconciled>(context: &Context, key: NamespacedName, next: Next) -> Action {
+fn schedule<K: ReconciledResource>(context: &Context, key: NamespacedName, next: NextReconcile) -> Action {
     let (key, mut failures) = ((K::kind(&()).into_owned(), key), context.failures.lock());
-    if matches!(next, Next::After(_) | Next::Done) {
+    if matches!(next, NextReconcile::After(_) | NextReconcile::Done) {
         failures.remove(&key);
     }
     match next {
-        Next::After(delay) | Next::Retry(delay) => Action::requeue(delay.min(RESYNC_INTERVAL)),
-        Next::Backoff(first, max) => {
+        NextReconcile::After(delay) | NextReconcile::Retry(delay) => {
+            Action::requeue(delay.min(RESYNC_INTERVAL))
+        }
+        NextReconcile::Backoff(first, max) => {
             let earlier =
                 failures.entry(key).and_modify(|earlier| *earlier = (*earlier + 1).min(16)).or_default();
             Action::requeue(first.saturating_mul(1 << *earlier).min(max))
         }
-        Next::Done => Action::await_change(),
+        NextReconcile::Done => Action::await_change(),
     }
 }
 
@@ -165,15 +171,15 @@ mod tests {
         let (after, second) =
             (|seconds| Action::requeue(Duration::from_secs(seconds)), Duration::from_secs(1));
         for seconds in [2, 4, 8, 16].into_iter().chain([30; 40]) {
-            assert_eq!(schedule::<KVTable>(&context, key(), Next::FAILED), after(seconds));
-            assert_eq!(schedule::<KVTable>(&context, key(), Next::Retry(second)), after(1));
+            assert_eq!(schedule::<KVTable>(&context, key(), NextReconcile::FAILED), after(seconds));
+            assert_eq!(schedule::<KVTable>(&context, key(), NextReconcile::Retry(second)), after(1));
         }
         assert_eq!(
-            schedule::<KVUser>(&context, key(), Next::FAILED),
+            schedule::<KVUser>(&context, key(), NextReconcile::FAILED),
             after(2),
             "another kind with this name"
         );
-        schedule::<KVTable>(&context, key(), Next::After(second));
-        assert_eq!(schedule::<KVTable>(&context, key(), Next::FAILED), after(2));
+        schedule::<KVTable>(&context, key(), NextReconcile::After(second));
+        assert_eq!(schedule::<KVTable>(&context, key(), NextReconcile::FAILED), after(2));
     }
 }

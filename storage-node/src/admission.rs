@@ -1,7 +1,7 @@
 //! Decides whether this node begins a request. The router accepts nothing without a [`Permit`].
 //!
 //! ```text
-//!   Admission ─ right ─▶ Authorized ─ overload ─ rate ─ share ─ memory ─▶ Permit
+//!   Admission ─ right ─▶ AuthorizedRequest ─ overload ─ rate ─ share ─ memory ─▶ Permit
 //!                            └─ before a large request is read: its turn
 //! ```
 //!
@@ -74,7 +74,7 @@ pub struct EntryLimits {
 }
 
 /// A request whose caller has the right to make it.
-pub struct Authorized<'a> {
+pub struct AuthorizedRequest<'a> {
     admission: &'a Admission,
     caller: &'a Caller,
 }
@@ -108,8 +108,8 @@ impl Admission {
         protocol: Protocol,
         caller: &'a Caller,
         action: Action<'_>,
-    ) -> Result<Authorized<'a>, Failure> {
-        self.access.check(protocol, caller, action).map(|()| Authorized { admission: self, caller })
+    ) -> Result<AuthorizedRequest<'a>, Failure> {
+        self.access.check(protocol, caller, action).map(|()| AuthorizedRequest { admission: self, caller })
     }
 
     /// Checks whether the caller may run this operation.
@@ -118,8 +118,10 @@ impl Admission {
         protocol: Protocol,
         caller: &'a Caller,
         kind: &OperationKind,
-    ) -> Result<Authorized<'a>, Failure> {
-        self.access.check_operation(protocol, caller, kind).map(|()| Authorized { admission: self, caller })
+    ) -> Result<AuthorizedRequest<'a>, Failure> {
+        self.access
+            .check_operation(protocol, caller, kind)
+            .map(|()| AuthorizedRequest { admission: self, caller })
     }
 
     /// Admits a request that another node has admitted. It needs only a share and memory here.
@@ -148,7 +150,7 @@ impl Admission {
     }
 }
 
-impl Authorized<'_> {
+impl AuthorizedRequest<'_> {
     /// Admits a request for a table. `max_rate` is its rate quota, or 0.
     pub fn admit(self, table: &Table, max_rate: u32, demand: Demand) -> Result<Permit, Failure> {
         let admission = self.admission;

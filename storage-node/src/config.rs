@@ -83,14 +83,14 @@ Sizes are whole bytes or have a unit (64KiB, 8MiB, 1GB). Times always have a uni
 #[derive(Debug)]
 pub enum Action {
     /// Run the node.
-    Serve(Box<Configured>),
+    Serve(Box<LoadedConfig>),
     /// Print this text and exit.
     Print(String),
 }
 
 /// A node's configuration and its sources.
 #[derive(Debug)]
-pub struct Configured {
+pub struct LoadedConfig {
     /// The effective configuration.
     pub config: NodeConfig,
     /// The node's own settings: flags, variables and file.
@@ -156,7 +156,7 @@ impl CommandLine {
         };
         let own = self.settings.or(file);
         let cached = own.data.as_deref().map(CachedSettings::read).unwrap_or_default();
-        let configured = Configured { create: self.create, ..Configured::new(own, cached, machine)? };
+        let configured = LoadedConfig { create: self.create, ..LoadedConfig::new(own, cached, machine)? };
         if self.create && !configured.config.join.is_empty() {
             let reason = "the node cannot create a cluster and join another one: remove --create or join";
             return Err(ConfigError::Invalid { name: "create", reason: reason.to_owned() });
@@ -168,7 +168,7 @@ impl CommandLine {
     }
 }
 
-impl Configured {
+impl LoadedConfig {
     /// Cluster settings that conflict with the node's own are ignored, so a change of the cluster
     /// settings never keeps a node from starting.
     fn new(own: Settings, cached: CachedSettings, machine: &dyn Machine) -> Result<Self, ConfigError> {

@@ -10,7 +10,7 @@ use state_machine::partition::execution::MAX_SMALL_MEMORY_BYTES;
 
 pub use self::holder::{Holder, Purpose, UserId};
 pub use self::partial_results::PartialResults;
-pub use self::pool::{Exhausted, Pool, Reservation};
+pub use self::pool::{Pool, Reservation, ReserveError};
 use crate::config::MemoryBudget;
 
 mod holder;

@@ -62,7 +62,7 @@ mod table_description;
 
 pub use admin::ReceivedCall;
 pub use calls::ClientList;
-use databases::{OnDisk, Storage};
+use databases::{RocksDatabases, Storage};
 pub use member::{Member, MemberError};
 pub use peer_service::PeerService;
 pub use readiness::NotReady;
@@ -145,7 +145,7 @@ impl Default for Environment {
     fn default() -> Self {
         Self {
             clock: WallClock::default(),
-            storage: Arc::new(OnDisk),
+            storage: Arc::new(RocksDatabases),
             stores: Arc::new(RealStores),
             startup_settings: StartupSettings::default(),
         }

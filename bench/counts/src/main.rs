@@ -16,7 +16,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, ensure};
 
-use self::recorded::Recorded;
+use self::recorded::RecordedCounts;
 
 mod paths;
 mod recorded;
@@ -39,7 +39,7 @@ fn main() -> anyhow::Result<ExitCode> {
     }
 
     let made_with = made_with()?;
-    let before = if record { None } else { Some(Recorded::read(Path::new(FILE))?) };
+    let before = if record { None } else { Some(RecordedCounts::read(Path::new(FILE))?) };
     if let Some(before) = &before
         && before.made_with != made_with
     {
@@ -50,7 +50,7 @@ fn main() -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let counts = paths::ALL.iter().map(|path| Ok((path.name.to_owned(), count(path)?)));
-    let now = Recorded { made_with, counts: counts.collect::<anyhow::Result<_>>()? };
+    let now = RecordedCounts { made_with, counts: counts.collect::<anyhow::Result<_>>()? };
     let Some(before) = before else {
         now.write(Path::new(FILE))?;
         println!("wrote {FILE}");

@@ -40,7 +40,7 @@ use storage_node::raft::type_config::{Entry, EntryData, LogId, Vote, position_of
 /// The number of counted operations per path.
 pub const OPERATIONS: u64 = 1000;
 /// The number of operations per batch, where a node batches them into a log entry or a frame.
-const TOGETHER: usize = 50;
+const BATCH_SIZE: usize = 50;
 const JSON: &[u8] =
     br#"{"name":"Ada","address":{"city":"London","zip":"N1"},"tags":["a","b","c"],"age":36,"note":"a b c d e f g"}"#;
 
@@ -84,7 +84,7 @@ fn each(mut operation: impl FnMut(usize)) {
 /// Counts a thousand operations in batches. One uncounted batch runs first.
 fn gathered(mut operations: impl FnMut(usize)) {
     operations(0);
-    measured(|| (1..=OPERATIONS as usize / TOGETHER).for_each(operations));
+    measured(|| (1..=OPERATIONS as usize / BATCH_SIZE).for_each(operations));
 }
 
 fn key(number: usize) -> Bytes {
@@ -162,10 +162,10 @@ fn keys() -> Vec<Bytes> {
 fn puts(number: usize) -> Vec<WriteRequest> {
     let put = |at: usize| {
         let value = Bytes::from_static(&[b'x'; 100]);
-        let put = PutRequest { key: key(number * TOGETHER + at), value, ..PutRequest::default() };
+        let put = PutRequest { key: key(number * BATCH_SIZE + at), value, ..PutRequest::default() };
         WriteRequest::Operation { operation: put.into(), no_space: None }
     };
-    (0..TOGETHER).map(put).collect()
+    (0..BATCH_SIZE).map(put).collect()
 }
 
 /// The first entries of a partition, each with a batch of puts.
@@ -204,7 +204,7 @@ fn frame_out() {
     let bounds = QueueLimits { bytes: 1 << 30, messages: 1 << 20 };
     let (send_queue, mut frames) = SendQueue::new(bounds, None, Arc::default());
     send_queue.open();
-    let messages: Vec<_> = entries(TOGETHER).into_iter().enumerate().map(append).collect();
+    let messages: Vec<_> = entries(BATCH_SIZE).into_iter().enumerate().map(append).collect();
     gathered(|turn| {
         for message in &messages {
             send_queue.push(message.clone()).expect("the queue has room");
@@ -216,7 +216,7 @@ fn frame_out() {
 
 fn frame_in() {
     let frame =
-        Frame { messages: entries(TOGETHER).into_iter().enumerate().map(append).collect(), hello: None };
+        Frame { messages: entries(BATCH_SIZE).into_iter().enumerate().map(append).collect(), hello: None };
     let bytes = Bytes::from(frame.encode_to_vec());
     gathered(|_| {
         for message in Frame::decode(bytes.clone()).expect("the frame is valid").messages {
@@ -266,7 +266,7 @@ fn put_evaluated() {
 
 fn put_applied() {
     let (engine, mut partition) = partition();
-    let entries = entries(OPERATIONS as usize / TOGETHER + 1);
+    let entries = entries(OPERATIONS as usize / BATCH_SIZE + 1);
     gathered(|at| {
         apply(&entries[at], &mut partition, &engine);
         black_box(partition.take_changes());
@@ -276,7 +276,7 @@ fn put_applied() {
 /// A partition with a thousand items.
 fn filled() -> Arc<MemoryState> {
     let (engine, mut partition) = partition();
-    for entry in entries(OPERATIONS as usize / TOGETHER) {
+    for entry in entries(OPERATIONS as usize / BATCH_SIZE) {
         apply(&entry, &mut partition, &engine);
     }
     // The changes come in the random order of a hash map. That order would determine the shape of the

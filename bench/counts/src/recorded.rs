@@ -16,7 +16,7 @@ const MADE_WITH: &str = "made with ";
 
 /// The instruction counts of all hot paths.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Recorded {
+pub struct RecordedCounts {
     /// The tools. Counts of different tools are not comparable.
     pub made_with: String,
     /// Instructions per operation, by the name of the path.
@@ -32,7 +32,7 @@ pub struct Comparison {
     pub has_failed: bool,
 }
 
-impl Recorded {
+impl RecordedCounts {
     /// Reads a file.
     pub fn read(file: &Path) -> anyhow::Result<Self> {
         let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -102,9 +102,9 @@ impl Recorded {
 mod tests {
     use super::*;
 
-    fn counts(counts: &[(&str, u64)]) -> Recorded {
+    fn counts(counts: &[(&str, u64)]) -> RecordedCounts {
         let counts = counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
-        Recorded { made_with: String::new(), counts }
+        RecordedCounts { made_with: String::new(), counts }
     }
 
     #[test]

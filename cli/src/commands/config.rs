@@ -38,7 +38,7 @@ Examples:
 pub enum ConfigCommand {
     List(List),
     /// Print the value of a setting.
-    Get(Named),
+    Get(SettingArgument),
     Set(Set),
     Unset(Unset),
     Apply(Apply),
@@ -63,7 +63,7 @@ pub struct History {}
 /// Print the value of a setting.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Named {
+pub struct SettingArgument {
     /// The setting's name.
     name: String,
 }
@@ -123,7 +123,7 @@ impl ConfigCommand {
                 let listed = admin.list_settings(ListSettingsRequest {}).await?;
                 out.show(|| settings_text(&listed, long), || views::SettingsView::from(listed.clone()))?;
             }
-            Self::Get(Named { name }) => {
+            Self::Get(SettingArgument { name }) => {
                 let listed = admin.list_settings(ListSettingsRequest {}).await?;
                 let Some(setting) = listed.settings.iter().find(|setting| setting.name == name) else {
                     note(format_args!("there is no setting {name:?}: `trilith config list` lists them"));

@@ -43,11 +43,11 @@ Examples:
 pub enum NodeCommand {
     Drain(Drain),
     /// Cancel a drain and put the node back into service.
-    Undrain(Named),
+    Undrain(NodeArgument),
     /// Permanently remove a drained node from the cluster.
-    Remove(Named),
+    Remove(NodeArgument),
     /// Check whether a node can restart without any partition losing its quorum.
-    CanRestart(Named),
+    CanRestart(NodeArgument),
     /// Rewrite the data files of a node without deleted items and with the current compression, and show
     /// progress. --table selects one table.
     Compact(Compact),
@@ -82,7 +82,7 @@ pub struct Compact {
 /// A node.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Named {
+pub struct NodeArgument {
     /// The node's UUID or name.
     id: String,
 }
@@ -110,13 +110,13 @@ impl NodeCommand {
                 }
                 show_node(&answer, out)?;
             }
-            Self::Undrain(Named { id }) => {
+            Self::Undrain(NodeArgument { id }) => {
                 show_node(&admin.undrain_node(UndrainNodeRequest { node: id }).await?, out)?;
             }
-            Self::Remove(Named { id }) => {
+            Self::Remove(NodeArgument { id }) => {
                 show_node(&admin.remove_node(RemoveNodeRequest { node: id }).await?, out)?;
             }
-            Self::CanRestart(Named { id }) => {
+            Self::CanRestart(NodeArgument { id }) => {
                 let answer = admin.can_restart(CanRestartRequest { node: id }).await?;
                 out.show(
                     || if answer.can_restart { "yes".to_owned() } else { format!("no: {}", answer.reason) },

@@ -18,7 +18,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use self::lines::{Lines, Script};
-use self::statement::{Next, Statement, next_statement};
+use self::statement::{ReadOutcome, Statement, next_statement};
 use self::terminal::Terminal;
 use crate::arguments::{Global, Session};
 use crate::commands::Command;
@@ -85,19 +85,19 @@ impl Shell {
         loop {
             reading.send_replace(Some(worst));
             let interrupted = interrupt.recv().now_or_never().is_some();
-            let next = if interrupted { Next::End } else { next_statement(lines, &global.table)? };
+            let next = if interrupted { ReadOutcome::End } else { next_statement(lines, &global.table)? };
             reading.send_replace(None);
             let (line, exit) = match next {
                 // Ctrl-C may also have interrupted the program that writes the script.
-                Next::End if interrupted || interrupt.recv().now_or_never().is_some() => {
+                ReadOutcome::End if interrupted || interrupt.recv().now_or_never().is_some() => {
                     return Ok(worst.more_severe(Exit::Failed));
                 }
-                Next::End => return Ok(worst),
-                Next::Discarded => continue,
-                Next::Unfinished { line, why } => {
+                ReadOutcome::End => return Ok(worst),
+                ReadOutcome::Discarded => continue,
+                ReadOutcome::Unfinished { line, why } => {
                     (line, report(&Err(UsageError(why.to_owned()).into()), global.output))
                 }
-                Next::Statement(statement) => {
+                ReadOutcome::Statement(statement) => {
                     let line = statement.line;
                     match run_until_interrupted(statement, &mut global, &mut interrupt).await {
                         (LineResult::Quit, _) => return Ok(worst),
@@ -147,13 +147,13 @@ async fn run_interactive(terminal: &mut Terminal, mut global: Global) -> anyhow:
         // Reading blocks this thread, while TAB completion needs the runtime to call the cluster.
         let next = tokio::task::block_in_place(|| next_statement(terminal, &global.table))?;
         let statement = match next {
-            Next::End => return Ok(Exit::Done),
-            Next::Discarded => continue,
-            Next::Unfinished { why, .. } => {
+            ReadOutcome::End => return Ok(Exit::Done),
+            ReadOutcome::Discarded => continue,
+            ReadOutcome::Unfinished { why, .. } => {
                 note(format_args!("error: {why}"));
                 continue;
             }
-            Next::Statement(statement) => statement,
+            ReadOutcome::Statement(statement) => statement,
         };
         let started = Instant::now();
         let mut interrupt = signal(SignalKind::interrupt())?;

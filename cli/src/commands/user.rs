@@ -45,7 +45,7 @@ pub enum UserCommand {
     Grant(ReplaceGrants),
     Rotate(Rotate),
     /// Drop a user.
-    Drop(Named),
+    Drop(UserArgument),
     /// Show the user of this command.
     #[command(after_help = EXAMPLES)]
     Whoami,
@@ -104,7 +104,7 @@ pub struct Rotate {
 /// Drop a user.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Named {
+pub struct UserArgument {
     /// The name of the user.
     name: String,
 }
@@ -199,7 +199,7 @@ impl UserCommand {
                 admin.put_user(request).await?;
                 show_token(&name, token, out)?;
             }
-            Self::Drop(Named { name }) => {
+            Self::Drop(UserArgument { name }) => {
                 admin.drop_user(DropUserRequest { name }).await?;
             }
             Self::Whoami => {

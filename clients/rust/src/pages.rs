@@ -15,7 +15,7 @@ use crate::retry::{AttemptFailure, Effect};
 use crate::route::Address;
 
 /// A request whose response pages contain a cursor for the next page.
-pub(crate) trait Paged: Clone + Send + Sync + 'static {
+pub(crate) trait PagedRequest: Clone + Send + Sync + 'static {
     /// One page.
     type Response: Send + 'static;
 
@@ -44,7 +44,7 @@ pub struct Page {
 /// A stream of pages. If its connection fails, it is replaced, and reading continues after the last
 /// page that arrived.
 #[derive(Debug)]
-pub(crate) struct Pages<R: Paged> {
+pub(crate) struct Pages<R: PagedRequest> {
     client: Client,
     /// The request for the remaining pages.
     request: R,
@@ -61,7 +61,7 @@ pub(crate) struct Pages<R: Paged> {
     finished: bool,
 }
 
-impl<R: Paged> Pages<R> {
+impl<R: PagedRequest> Pages<R> {
     /// Reads the pages of a request, starting at its cursor, up to this number of items.
     pub fn new(client: Client, request: R, limit: Option<u64>, deadline: Duration) -> Self {
         Self {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use self::node_stream::{NodeStream, Queued, Reply};
+use self::node_stream::{NodeStream, QueuedOperation, Reply};
 use crate::attempts::{Attempt, Attempts, Target, timed_out};
 use crate::client::Client;
 use crate::error::Error;
@@ -108,7 +108,7 @@ impl Shared {
         let (to, answer) = oneshot::channel();
         let reply = Reply { to, _permit: permit };
         let wire = operation.to_wire(&self.table, attempt.retry.clone());
-        let mut queued = Queued { operation: wire, size: operation.size(), reply };
+        let mut queued = QueuedOperation { operation: wire, size: operation.size(), reply };
         let address = Address::clone(&attempt.address);
         let mut streams = self.streams.lock();
         // A stream that has ended is replaced by a new one.

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::core::kv_client;
 use crate::error::Error;
 use crate::operation::to_ms;
-use crate::pages::{self, Page, Paged, Pages};
+use crate::pages::{self, Page, PagedRequest, Pages};
 
 /// The condition of a query. Values are text, which is parsed as the type of the index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -121,7 +121,7 @@ pub(crate) async fn count(
     }
 }
 
-impl Paged for QueryRequest {
+impl PagedRequest for QueryRequest {
     type Response = QueryResponse;
 
     async fn send(

@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::core::kv_client;
 use crate::error::Error;
 use crate::operation::to_ms;
-use crate::pages::{self, Page, Paged, Pages};
+use crate::pages::{self, Page, PagedRequest, Pages};
 
 /// The options of a scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl Scan {
     }
 }
 
-impl Paged for ScanRequest {
+impl PagedRequest for ScanRequest {
     type Response = ScanResponse;
 
     async fn send(

@@ -103,7 +103,7 @@ pub struct Watch {
     options: WatchOptions,
     deadline: Duration,
     /// The open stream.
-    open: Option<Open>,
+    open: Option<OpenStream>,
     /// Whether the initial items are incomplete.
     items_incomplete: bool,
     /// Whether some of the initial items have been received.
@@ -114,7 +114,7 @@ pub struct Watch {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenStream {
     address: Address,
     responses: Streaming<WatchResponse>,
     requests: mpsc::Sender<WatchRequest>,
@@ -283,7 +283,7 @@ impl Watch {
         };
         match attempt_once(attempt, &send).await {
             Ok(responses) => {
-                self.open = Some(Open { address, responses, requests: asks });
+                self.open = Some(OpenStream { address, responses, requests: asks });
                 Ok(())
             }
             Err(failure) => {

@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 pub type MapStream = BoxStream<'static, Result<MapResponse, Status>>;
 
 /// A [`PartialAdmin`] as a complete service.
-pub struct Completed<T>(T);
+pub struct AdminAdapter<T>(T);
 
 macro_rules! service {
     ($($group:ident { $($method:ident($request:ident) -> $response:ident: $rule:expr;)* })*) => {
@@ -17,8 +17,8 @@ macro_rules! service {
         pub trait PartialAdmin: Sized + Send + Sync + 'static {
             fn map(&self, request: MapRequest) -> MapStream;
 
-            fn into_server(self) -> AdminServer<Completed<Self>> {
-                AdminServer::new(Completed(self))
+            fn into_server(self) -> AdminServer<AdminAdapter<Self>> {
+                AdminServer::new(AdminAdapter(self))
             }
 
             $($(async fn $method(&self, _: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
@@ -27,7 +27,7 @@ macro_rules! service {
         }
 
         #[tonic::async_trait]
-        impl<T: PartialAdmin> Admin for Completed<T> {
+        impl<T: PartialAdmin> Admin for AdminAdapter<T> {
             type MapStream = MapStream;
 
             async fn map(&self, request: Request<MapRequest>) -> Result<Response<MapStream>, Status> {

@@ -274,13 +274,13 @@ impl Model for Lease {
             Step::Vote { by, to } => Self::vote(&mut group, by, to),
             Step::Heartbeat { from, by } => {
                 let leader = group.replicas[from];
-                let heard = self.acknowledge(&mut group, from, by);
+                let is_acknowledged = self.acknowledge(&mut group, from, by);
                 let follower = &mut group.replicas[by];
-                if heard {
+                if is_acknowledged {
                     follower.written = follower.written.max(leader.written);
                     follower.applied = follower.applied.max(leader.applied);
                 }
-                heard
+                is_acknowledged
             }
             Step::LateAcknowledgement { of, to } => match &mut group.replicas[to].role {
                 Role::Leader { acknowledged, in_flight, .. } if in_flight[of] => {

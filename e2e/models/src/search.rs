@@ -27,7 +27,7 @@ where
 
 /// The result of exploring a model without violations.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Explored {
+pub struct Exploration {
     /// The number of reachable states.
     pub states: usize,
     /// The `sometimes` properties that no state has.
@@ -50,7 +50,7 @@ impl fmt::Display for Violation {
 }
 
 /// Explores all states. Returns an error if one of them violates an `always` property.
-pub fn explore<M: Explorable>(model: M) -> Result<Explored, Violation> {
+pub fn explore<M: Explorable>(model: M) -> Result<Exploration, Violation> {
     let properties = model.properties();
     let always = |expected: &Expectation| matches!(expected, Expectation::Always);
     // Without an `always` property, the checker would stop before it has explored all states.
@@ -68,7 +68,7 @@ pub fn explore<M: Explorable>(model: M) -> Result<Explored, Violation> {
             _ => {}
         }
     }
-    Ok(Explored { states: checker.unique_state_count(), unreached: never })
+    Ok(Exploration { states: checker.unique_state_count(), unreached: never })
 }
 
 /// Removes steps that are not necessary for the violation.

@@ -166,7 +166,7 @@ impl Bug {
     }
 
     /// The error of the clients.
-    pub(crate) fn client_flaw(self) -> Option<ClientBug> {
+    pub(crate) fn client_bug(self) -> Option<ClientBug> {
         match self {
             Self::ReadFromAnyReplica => Some(ClientBug::TrustsStaleReads),
             Self::RetryAsNewWrite => Some(ClientBug::RepeatsUnknownWrites),

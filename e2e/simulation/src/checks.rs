@@ -63,7 +63,7 @@ impl Checks {
                 Entry::Vacant(entry) => {
                     entry.insert(replica);
                     trace
-                        .say(format_args!("{} is leader of partition {partition} in term {term}", site.name));
+                        .log(format_args!("{} is leader of partition {partition} in term {term}", site.name));
                 }
             }
         }

@@ -115,7 +115,7 @@ impl Clients {
         self.for_duration(self.run_admin_changes(&client.admin(), INDEX_TABLE)).await?;
         let writes = people.write_count.load(Ordering::Relaxed);
         let items = people.finish().await?.len();
-        self.trace.say(format_args!("indexes and watches agree on {items} items after {writes} writes"));
+        self.trace.log(format_args!("indexes and watches agree on {items} items after {writes} writes"));
         Ok(())
     }
 
@@ -126,12 +126,12 @@ impl Clients {
         let history = Arc::new(History::default());
         *self.history.borrow_mut() = Arc::clone(&history);
         self.start("clients start");
-        let flaw = self.bug.and_then(Bug::client_flaw);
+        let bug = self.bug.and_then(Bug::client_bug);
         // With a short deadline, more writes have an unknown outcome.
         let deadline =
-            Duration::from_millis(if flaw == Some(ClientBug::RepeatsUnknownWrites) { 250 } else { 4_000 });
+            Duration::from_millis(if bug == Some(ClientBug::RepeatsUnknownWrites) { 250 } else { 4_000 });
         let (table, keys, seed) = (HISTORY_TABLE.to_owned(), KEYS, self.seed);
-        let writing = Load { table, keys, writers: 4, readers: 0, deadline, seed, bug: flaw };
+        let writing = Load { table, keys, writers: 4, readers: 0, deadline, seed, bug };
         let reading = Load { writers: 0, readers: 2, seed: seed.wrapping_add(100), ..writing.clone() };
         // Writes each key about once, so that no later write hides a change that a backup lacks.
         let writers = u32::from(self.has_backups);
@@ -185,10 +185,10 @@ impl Clients {
         for load in [writing, reading, adding] {
             errors += load.finish().await?.1.len();
         }
-        self.trace.say(format_args!("clients have ended: {:?}, {errors} errors", history.counts()));
+        self.trace.log(format_args!("clients have ended: {:?}, {errors} errors", history.counts()));
         let table = client.table(HISTORY_TABLE).with_deadline(RECOVERY_TIMEOUT);
         let transactions = ledgers.finish(&table).await?;
-        self.trace.say(format_args!("{transactions} transactions are serializable"));
+        self.trace.log(format_args!("{transactions} transactions are serializable"));
         check_keys(&table, &history).await?;
         if has_redis {
             queue.check().await?;
@@ -198,7 +198,7 @@ impl Clients {
             for table in restored.iter().filter(|_| has_redis) {
                 queue.check_restored(table).await?;
             }
-            self.trace.say(format_args!("{} states were restored", restored.len()));
+            self.trace.log(format_args!("{} states were restored", restored.len()));
         }
         stage.check_replies()
     }
@@ -211,7 +211,7 @@ impl Clients {
     /// Marks the start of the workload, and so of the faults.
     fn start(&self, what: &str) {
         self.has_started.set(true);
-        self.trace.say(what);
+        self.trace.log(what);
     }
 
     /// Requests random administrative changes one after the other. They are allowed to fail.
@@ -245,7 +245,7 @@ impl Clients {
                 }
             };
             let outcome = result.err().map_or_else(|| "done".to_owned(), |error| error.to_string());
-            self.trace.say(format_args!("admin: {change}: {outcome}"));
+            self.trace.log(format_args!("admin: {change}: {outcome}"));
         }
     }
 }

@@ -46,14 +46,14 @@ impl Acceptor for Port {
     }
 
     fn accept(&self) -> BoxFuture<'_, AcceptResult> {
-        Box::pin(async { Ok(Box::new(Accepted(self.0.accept().await?.0)) as _) })
+        Box::pin(async { Ok(Box::new(AcceptedStream(self.0.accept().await?.0)) as _) })
     }
 }
 
 /// An accepted connection.
-struct Accepted(TcpStream);
+struct AcceptedStream(TcpStream);
 
-impl Socket for Accepted {
+impl Socket for AcceptedStream {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
         self.0.peer_addr()
     }
@@ -63,7 +63,7 @@ impl Socket for Accepted {
     }
 }
 
-impl AsyncRead for Accepted {
+impl AsyncRead for AcceptedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -73,7 +73,7 @@ impl AsyncRead for Accepted {
     }
 }
 
-impl AsyncWrite for Accepted {
+impl AsyncWrite for AcceptedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

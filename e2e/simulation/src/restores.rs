@@ -113,7 +113,7 @@ impl Scenario {
         match self.random.random_range(0..24) {
             0..=2 => self.back_up(false).await,
             3 => {
-                self.say("a backup starts in the background");
+                self.log("a backup starts in the background");
                 self.admin().start_backup(StartBackupRequest {}).await?;
                 self.write(name).await
             }
@@ -121,7 +121,7 @@ impl Scenario {
             6..=7 => self.wait().await,
             8..=9 => {
                 let partitions = self.random.random_range(1..=4);
-                self.say(format_args!("{name} gets {partitions} partitions"));
+                self.log(format_args!("{name} gets {partitions} partitions"));
                 reshape::set_partition_count(&self.admin(), name, partitions).await
             }
             10..=11 => self.drop_table(name).await,
@@ -155,7 +155,7 @@ impl Scenario {
             ..CreateTableRequest::default()
         };
         let id = self.admin().create_table(request).await?.table.context("the response has no table")?.table;
-        self.say(format_args!("{name} is created with id {id}, continuous backup: {is_continuous}"));
+        self.log(format_args!("{name} is created with id {id}, continuous backup: {is_continuous}"));
         self.tables.push(ModelTable {
             cluster: self.cluster,
             id,
@@ -183,7 +183,7 @@ impl Scenario {
     }
 
     async fn drop_table(&mut self, name: &str) -> anyhow::Result<()> {
-        self.say(format_args!("{name} is dropped"));
+        self.log(format_args!("{name} is dropped"));
         let began_ms = now_ms();
         self.admin().drop_table(DropTableRequest { name: name.to_owned() }).await?;
         if let Some(table) = self.live(name) {
@@ -202,7 +202,7 @@ impl Scenario {
         self.await_job().await?;
         let mut request = VerifyBackupRequest::default();
         while verify_first && let Ok(response) = self.admin().verify_backup(request).await {
-            self.say(format_args!("the verification finds {:?}", response.damages));
+            self.log(format_args!("the verification finds {:?}", response.damages));
             if response.files == response.total_files {
                 break;
             }
@@ -212,7 +212,7 @@ impl Scenario {
         let started = self.admin().start_backup(StartBackupRequest {}).await?.job.unwrap_or_default();
         let job = self.await_job().await?;
         ensure!(job.failure.is_empty(), "the backup has failed: {}", job.failure);
-        self.say(format_args!("backup {} is complete", job.id));
+        self.log(format_args!("backup {} is complete", job.id));
         self.may_be_damaged &= !verify_first && !self.setup.has_retention;
         let saved = SavedState {
             backup: job.id,
@@ -228,7 +228,7 @@ impl Scenario {
         let began_ms = now_ms();
         let name = format!("mark-{began_ms}");
         let marked = self.admin().mark_backup(MarkBackupRequest { name: name.clone() }).await;
-        self.say(format_args!("{name}: {marked:?}"));
+        self.log(format_args!("{name}: {marked:?}"));
         if marked.is_ok() {
             self.marks.push(name);
             self.live_tables().for_each(|table| table.save_changes(began_ms));
@@ -238,7 +238,7 @@ impl Scenario {
 
     /// Waits until continuous backup must have saved everything, also of a new table.
     async fn wait(&mut self) -> anyhow::Result<()> {
-        self.say("continuous backup gets time");
+        self.log("continuous backup gets time");
         let until_ms = now_ms();
         tokio::time::sleep(MAX_LOSS).await;
         if !self.may_be_damaged {
@@ -254,7 +254,7 @@ impl Scenario {
     async fn change_key(&mut self) -> anyhow::Result<()> {
         self.await_job().await?;
         let keep_earlier = self.random.random_ratio(3, 4);
-        self.say(format_args!("the key changes; the earlier ones are kept: {keep_earlier}"));
+        self.log(format_args!("the key changes; the earlier ones are kept: {keep_earlier}"));
         self.setup.store.change_key(self.random.random(), keep_earlier);
         if !keep_earlier {
             self.record_damage(true);
@@ -275,7 +275,7 @@ impl Scenario {
         let skipped = if self.random.random_ratio(3, 4) { paths.len().saturating_sub(3) } else { 0 };
         let Some(path) = paths[skipped..].choose(&mut self.random) else { return Ok(()) };
         let is_lost = self.random.random_ratio(1, 3);
-        self.say(format_args!("the store {} {path}", if is_lost { "loses" } else { "damages" }));
+        self.log(format_args!("the store {} {path}", if is_lost { "loses" } else { "damages" }));
         match is_lost {
             true => self.setup.store.lose(path).await?,
             false => self.setup.store.damage(path, self.random.random::<u16>().into()).await?,
@@ -297,7 +297,7 @@ impl Scenario {
     }
 
     async fn interrupt(&mut self, outage: Outage) -> anyhow::Result<()> {
-        self.say(format_args!("{outage:?}"));
+        self.log(format_args!("{outage:?}"));
         self.setup.outage.set(Some(outage));
         tokio::time::sleep(Duration::from_secs(1)).await;
         self.client = connect(self.setup.nodes)?;
@@ -332,7 +332,7 @@ impl Scenario {
         self.client.admin().with_deadline(TIMEOUT)
     }
 
-    fn say(&self, what: impl std::fmt::Display) {
-        self.setup.trace.say(what);
+    fn log(&self, what: impl std::fmt::Display) {
+        self.setup.trace.log(what);
     }
 }

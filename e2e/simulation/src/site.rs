@@ -37,7 +37,7 @@ const PEER_PORT: u16 = 7401;
 /// Small, so that logs are purged many times in a run.
 const LOG_BUFFER_BYTES: usize = 64 << 10;
 /// Short, so that groups hibernate if the clients have long pauses.
-const HIBERNATE_AFTER: Duration = Duration::from_millis(500);
+const HIBERNATION_DELAY: Duration = Duration::from_millis(500);
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(0x7411_1174));
 
 /// A node of the simulated cluster.
@@ -243,7 +243,7 @@ impl Site {
             config.backup_keep = self.backup_keep.get();
         }
         config.election_timeout_max = self.election_timeout;
-        config.hibernate_after = HIBERNATE_AFTER.max(self.election_timeout * 2);
+        config.hibernate_after = HIBERNATION_DELAY.max(self.election_timeout * 2);
         if self.first && self.bug == Some(Bug::LeaseTooLong) {
             config.election_timeout_max = Duration::from_secs(5);
         }

@@ -170,7 +170,7 @@ impl StateEngine for StateDisk {
     }
 
     fn pin(&self) -> Arc<dyn PinnedState> {
-        Arc::new(Pinned { memory: self.memory.pin(), faults: Arc::clone(&self.faults) })
+        Arc::new(PinnedDisk { memory: self.memory.pin(), faults: Arc::clone(&self.faults) })
     }
 
     fn flush(&self) -> StateResult<()> {
@@ -214,12 +214,12 @@ impl StateEngine for StateDisk {
 }
 
 #[derive(Debug)]
-struct Pinned {
+struct PinnedDisk {
     memory: Arc<dyn PinnedState>,
     faults: Arc<Mutex<Faults>>,
 }
 
-impl StateView for Pinned {
+impl StateView for PinnedDisk {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
         self.faults.lock().get(key)?;
         self.memory.get(key)
@@ -231,7 +231,7 @@ impl StateView for Pinned {
     }
 }
 
-impl PinnedState for Pinned {
+impl PinnedState for PinnedDisk {
     fn export(self: Arc<Self>, ranges: Vec<KeyRange>, folder: &Path) -> Export {
         match ranges.iter().try_for_each(|range| self.faults.lock().read(range)) {
             Ok(()) => Arc::clone(&self.memory).export(ranges, folder),

@@ -21,7 +21,7 @@ impl Trace {
     }
 
     /// Adds a line.
-    pub fn say(&self, what: impl Display) {
+    pub fn log(&self, what: impl Display) {
         let line = format!("{:7.3} s  {what}", self.now.get().as_secs_f64());
         line.hash(&mut *self.checksum.borrow_mut());
         self.lines.borrow_mut().push(line);

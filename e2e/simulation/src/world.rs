@@ -132,7 +132,7 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let rest = MIN_CLIENT_PAUSE * if is_expensive { factor.max(EXPENSIVE_PAUSE_FACTOR) } else { factor };
     // With longer ticks, more events coincide.
     let tick = if bug.is_some() { TICK } else { TICK * random.random_range(1..=4) };
-    trace.say(format_args!(
+    trace.log(format_args!(
         "{nodes} nodes, network latency up to {} ms, client pauses of {} ms, ticks of {} ms",
         latency.as_millis(),
         rest.as_millis(),
@@ -214,7 +214,7 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let history = clients.history.borrow();
     history.lines().iter().for_each(|line| trace.note(line));
     let violations = history.violations();
-    violations.iter().for_each(|violation| trace.say(violation));
+    violations.iter().for_each(|violation| trace.log(violation));
     ensure!(violations.is_empty(), "the history of the clients is not linearizable: see the trace");
     Ok(())
 }
@@ -283,7 +283,7 @@ impl World<'_> {
         let done = done.map_err(|error| anyhow!(with_causes(&*error)))?;
         self.stop_failed_nodes()?;
         if let Some(node) = self.sites.iter().position(|site| site.must_restart.take()) {
-            self.trace.say(format_args!("{} restarts by itself", self.sites[node].name));
+            self.trace.log(format_args!("{} restarts by itself", self.sites[node].name));
             self.restart(node);
         }
         if let Some(moment) = self.sites.first().and_then(|site| site.moment.take()) {
@@ -314,14 +314,14 @@ impl World<'_> {
             stops.join("; ")
         );
         for name in failed {
-            self.trace.say(format_args!("{name} stopped"));
+            self.trace.log(format_args!("{name} stopped"));
             self.sim.crash(name.as_str());
         }
         Ok(())
     }
 
     fn begin(&mut self, fault: &Fault) -> anyhow::Result<()> {
-        self.trace.say(fault);
+        self.trace.log(fault);
         let name = |node: &usize| self.sites[*node].name.as_str();
         match fault {
             Fault::Crash(nodes) => {
@@ -350,7 +350,7 @@ impl World<'_> {
     }
 
     fn end(&mut self, fault: &Fault) {
-        self.trace.say(format_args!("end of fault: {fault}"));
+        self.trace.log(format_args!("end of fault: {fault}"));
         let name = |node: &usize| self.sites[*node].name.as_str();
         match fault {
             Fault::Crash(nodes) => nodes.iter().for_each(|node| self.restart(*node)),
@@ -373,7 +373,7 @@ impl World<'_> {
         // The meta group of a new cluster may not have grown yet.
         let metas = checks::replicas(&self.sites).filter(|(_, group)| group.group == PartitionId::META);
         if metas.filter(|(_, group)| group.report().voters.len() >= 3).count() < 2 {
-            self.trace.say("the damage is left out");
+            self.trace.log("the damage is left out");
             return Ok(());
         }
         damage.apply(&self.sites[node])?;

@@ -22,13 +22,13 @@ impl fmt::Display for Violation {
 
 /// The acknowledged writes of a key, ordered by start, to find quickly whether one of them lies
 /// between two times.
-struct Acknowledged {
+struct AcknowledgedWrites {
     began: Vec<u64>,
     /// The earliest end of this write and all that began later.
     earliest_end: Vec<u64>,
 }
 
-impl Acknowledged {
+impl AcknowledgedWrites {
     fn new(attempts: &[Attempt]) -> Self {
         let done = attempts.iter().filter(|attempt| matches!(attempt.outcome, Outcome::Acknowledged(_)));
         let mut times: Vec<_> =
@@ -104,7 +104,7 @@ impl Observation {
 
 /// All contradictions in the history of a key.
 pub(super) fn check(key: &str, history: &KeyHistory) -> Vec<Violation> {
-    let acknowledged = Acknowledged::new(&history.attempts);
+    let acknowledged = AcknowledgedWrites::new(&history.attempts);
     let mut puts = HashMap::new();
     let mut deletes = Vec::new();
     for attempt in &history.attempts {
@@ -169,7 +169,7 @@ pub(super) fn check(key: &str, history: &KeyHistory) -> Vec<Violation> {
 fn contradiction(
     attempt: &Attempt,
     (began, ended): (u64, u64),
-    acknowledged: &Acknowledged,
+    acknowledged: &AcknowledgedWrites,
 ) -> Option<String> {
     match attempt.outcome {
         Outcome::NotApplied => Some("although the write was not applied".to_owned()),

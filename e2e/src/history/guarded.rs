@@ -4,9 +4,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A mutex without poisoning.
 #[derive(Debug, Default)]
-pub struct Unpoisoned<T>(Mutex<T>);
+pub struct UnpoisonedMutex<T>(Mutex<T>);
 
-impl<T> Unpoisoned<T> {
+impl<T> UnpoisonedMutex<T> {
     /// Locks the value. It is consistent even if another task panicked, since every change is a
     /// single step.
     pub fn lock(&self) -> MutexGuard<'_, T> {

@@ -19,7 +19,7 @@ use kube::{Api, Client, Resource, ResourceExt as _};
 use tokio::task::JoinSet;
 
 use super::{pods, workload_checker::WorkloadChecker};
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 
 /// The deletions observed so far.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +32,7 @@ pub struct Deletions {
 
 /// A running auditor.
 pub struct DeletionAuditor {
-    deletions: Arc<Unpoisoned<Deletions>>,
+    deletions: Arc<UnpoisonedMutex<Deletions>>,
     /// The background tasks. Dropping the auditor stops them.
     _tasks: JoinSet<()>,
 }
@@ -40,7 +40,7 @@ pub struct DeletionAuditor {
 impl DeletionAuditor {
     /// Starts to watch the storage pods and the claims of a cluster.
     pub fn start(client: &Client, namespace: &str, cluster: &str, checker: &WorkloadChecker) -> Self {
-        let deletions = Arc::new(Unpoisoned::default());
+        let deletions = Arc::new(UnpoisonedMutex::default());
         let mut tasks = JoinSet::new();
         let round = Audit {
             cluster: cluster.to_owned(),
@@ -74,7 +74,7 @@ struct Audit {
     cluster: String,
     stateful_sets: Api<StatefulSet>,
     checker: WorkloadChecker,
-    deletions: Arc<Unpoisoned<Deletions>>,
+    deletions: Arc<UnpoisonedMutex<Deletions>>,
 }
 
 impl Audit {

@@ -13,7 +13,7 @@ use trilith_client::{Client, Options, PutOptions, ScanOptions, Table};
 use super::Settings;
 use super::report::{CounterValue, Report, Verdict};
 use crate::history::History;
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 use crate::http_connection::HttpConnection;
 use crate::open_loop::OpenLoopLoad;
 use crate::workload::{Load, RunningLoad};
@@ -45,12 +45,12 @@ pub struct Checker {
     client: Client,
     table: Table,
     history: Arc<History>,
-    closed_loop: Unpoisoned<Option<RunningLoad>>,
-    open_loop: Unpoisoned<Option<OpenLoopLoad>>,
-    counter_task: Unpoisoned<Option<JoinHandle<()>>>,
-    http_task: Unpoisoned<Option<JoinHandle<()>>>,
-    counter_writes: Unpoisoned<Vec<CounterValue>>,
-    status: Unpoisoned<Status>,
+    closed_loop: UnpoisonedMutex<Option<RunningLoad>>,
+    open_loop: UnpoisonedMutex<Option<OpenLoopLoad>>,
+    counter_task: UnpoisonedMutex<Option<JoinHandle<()>>>,
+    http_task: UnpoisonedMutex<Option<JoinHandle<()>>>,
+    counter_writes: UnpoisonedMutex<Vec<CounterValue>>,
+    status: UnpoisonedMutex<Status>,
 }
 
 #[derive(Default)]
@@ -73,12 +73,12 @@ impl Checker {
             client,
             table,
             history: Arc::default(),
-            closed_loop: Unpoisoned::default(),
-            open_loop: Unpoisoned::default(),
-            counter_task: Unpoisoned::default(),
-            http_task: Unpoisoned::default(),
-            counter_writes: Unpoisoned::default(),
-            status: Unpoisoned::default(),
+            closed_loop: UnpoisonedMutex::default(),
+            open_loop: UnpoisonedMutex::default(),
+            counter_task: UnpoisonedMutex::default(),
+            http_task: UnpoisonedMutex::default(),
+            counter_writes: UnpoisonedMutex::default(),
+            status: UnpoisonedMutex::default(),
         }))
     }
 

@@ -35,7 +35,7 @@ use self::link::{Link, RedisLink};
 use self::model::Kind;
 use self::user::User;
 use self::worker::Worker;
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 
 /// The table of the Redis clients.
 pub const COLLECTIONS: &str = "collections";
@@ -73,7 +73,7 @@ pub struct DataTypesReport {
 
 #[derive(Default)]
 struct Shared {
-    report: Unpoisoned<DataTypesReport>,
+    report: UnpoisonedMutex<DataTypesReport>,
     /// Each step of a worker has the read lock, so the write lock pauses the load.
     steps: RwLock<()>,
     stop: CancellationToken,

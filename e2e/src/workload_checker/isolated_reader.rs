@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::Settings;
 use super::checker::{COUNTER_KEY, unix_millis};
 use super::report::{CounterValue, IsolatedReaderReport};
-use crate::history::guarded::Unpoisoned;
+use crate::history::guarded::UnpoisonedMutex;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after each read.
@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 pub struct IsolatedReader {
     table: String,
     client: KvClient<Channel>,
-    report: Unpoisoned<IsolatedReaderReport>,
+    report: UnpoisonedMutex<IsolatedReaderReport>,
 }
 
 impl IsolatedReader {
@@ -29,7 +29,7 @@ impl IsolatedReader {
     pub fn new(settings: &Settings) -> anyhow::Result<Arc<Self>> {
         let endpoint = Endpoint::from_shared(format!("http://{}", settings.endpoint))?;
         let client = KvClient::new(endpoint.connect_timeout(READ_TIMEOUT).connect_lazy());
-        Ok(Arc::new(Self { table: settings.table.clone(), client, report: Unpoisoned::default() }))
+        Ok(Arc::new(Self { table: settings.table.clone(), client, report: UnpoisonedMutex::default() }))
     }
 
     /// Reads continuously. The reads are linearizable, so a stale result is a fault of the node.

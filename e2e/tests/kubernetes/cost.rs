@@ -10,7 +10,7 @@ use e2e::kubernetes::{Stage, samples};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
 
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIME: Duration = Duration::from_secs(60);
 /// The status of the cluster and of its table contains changing metrics, which are updated once a
 /// minute.
 const MAX_IDLE_WRITES: u64 = 2;
@@ -51,7 +51,7 @@ async fn idle(stage: &mut Stage) -> anyhow::Result<()> {
     let kube = stage.kube.clone();
     let (before, written_before) = (kube.operator_requests().await?, kube.custom_resource_writes().await?);
     // The measurement is a minute in which nothing happens, so there is no condition to wait for.
-    tokio::time::sleep(IDLE).await;
+    tokio::time::sleep(IDLE_TIME).await;
     let (after, written_after) = (kube.operator_requests().await?, kube.custom_resource_writes().await?);
     let since = requests_since(&before, &after)?;
     let verbs: Vec<String> = since.iter().map(|(verb, count)| format!("{verb} {count}")).collect();

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Secret, Service};
 use kube::Api;
 use tempfile::TempDir;
 
-pub struct Outside {
+pub struct ExternalClient {
     /// The files of a user's Secret.
     pub folder: TempDir,
     /// The address of a machine.
@@ -16,7 +16,7 @@ pub struct Outside {
     grpc_port: i32,
 }
 
-impl Outside {
+impl ExternalClient {
     pub async fn find(stage: &Stage, user: &Secret) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
         for (name, content) in user.data.iter().flatten() {

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::outside::{Outside, machine_address};
+use super::outside::{ExternalClient, machine_address};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_TIME_WITHOUT_SECRET: Duration = Duration::from_secs(30);
@@ -138,7 +138,7 @@ async fn await_access(stage: &Stage, secret: &str) -> anyhow::Result<()> {
 
 /// Opens a new connection with the files of this Secret, and authenticates.
 async fn connect(stage: &Stage, secret: &Secret) -> anyhow::Result<CommandResult> {
-    Outside::find(stage, secret).await?.run(&["user", "whoami"]).await
+    ExternalClient::find(stage, secret).await?.run(&["user", "whoami"]).await
 }
 
 fn entry(secret: &Secret, key: &str) -> anyhow::Result<String> {

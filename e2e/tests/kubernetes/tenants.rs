@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
-use super::outside::Outside;
+use super::outside::ExternalClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LOAD_BALANCER: &str = "balancer.example.test";
@@ -39,7 +39,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 async fn serve(stage: &mut Stage, team: &Stage) -> anyhow::Result<()> {
     let copy = share_password(stage, team).await?;
     share_with_service_account(stage, team).await?;
-    let outside = Outside::find(stage, &copy).await?;
+    let outside = ExternalClient::find(stage, &copy).await?;
     connect_from_outside(stage, &outside).await?;
 
     let withdrawn = json!({ "spec": { "secret": { "copyTo": null } } });
@@ -109,7 +109,7 @@ async fn share_with_service_account(stage: &Stage, team: &Stage) -> anyhow::Resu
     Ok(())
 }
 
-async fn connect_from_outside(stage: &mut Stage, outside: &Outside) -> anyhow::Result<()> {
+async fn connect_from_outside(stage: &mut Stage, outside: &ExternalClient) -> anyhow::Result<()> {
     let before = stage.pod_uids("orders").await?;
     let rejected = outside.get().await?;
     rejected.failed_with(1, "not valid for name")?;
@@ -146,7 +146,7 @@ async fn connect_from_outside(stage: &mut Stage, outside: &Outside) -> anyhow::R
     Ok(())
 }
 
-impl Outside {
+impl ExternalClient {
     async fn get(&self) -> anyhow::Result<commands::CommandResult> {
         self.run(&["get", "invoice/1"]).await
     }

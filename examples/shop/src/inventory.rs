@@ -21,7 +21,7 @@ use futures::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use trilith_client::{Compare, QueryFilter, QueryOptions, Table, Txn};
 
-use crate::store::{Stored, parse, put, put_with_ttl, read};
+use crate::store::{VersionedValue, parse, put, put_with_ttl, read};
 
 /// How long a released reservation prevents the order from reserving the product again. This must
 /// be longer than any retry of an order.
@@ -91,7 +91,7 @@ impl Inventory {
         let mut items = pin!(self.table.query(index, &options).items());
         let mut found = Vec::new();
         while let Some(item) = items.try_next().await? {
-            let Stored { value, .. } = parse::<Product>(&item)?;
+            let VersionedValue { value, .. } = parse::<Product>(&item)?;
             let id = std::str::from_utf8(&item.key).ok().and_then(parse_key).map(|(id, _)| id.to_owned());
             if let Some(id) = id.filter(|_| search.max_price.is_none_or(|cents| value.price <= cents)) {
                 found.push((id, value));
@@ -111,7 +111,8 @@ impl Inventory {
             if let Some(taken) = read::<Reservation>(&self.table, &reservation_key).await? {
                 return Ok(taken.value.count > 0);
             }
-            let Some(Stored { mut value, version }) = read::<Product>(&self.table, &key).await? else {
+            let Some(VersionedValue { mut value, version }) = read::<Product>(&self.table, &key).await?
+            else {
                 return Ok(false);
             };
             let Some(left) = value.stock.checked_sub(count) else { return Ok(false) };
@@ -134,7 +135,7 @@ impl Inventory {
         let released = put_with_ttl(&reservation_key, &Reservation { count: 0 }, Some(RELEASED_TTL))?;
         loop {
             let txn = match read::<Reservation>(&self.table, &reservation_key).await? {
-                Some(Stored { value: Reservation { count: 0 }, .. }) => return Ok(()),
+                Some(VersionedValue { value: Reservation { count: 0 }, .. }) => return Ok(()),
                 None => Txn::new().when(Compare::absent(reservation_key.clone())).then(released.clone()),
                 Some(taken) => {
                     let Some(mut stored) = read::<Product>(&self.table, &key).await? else { return Ok(()) };
@@ -156,7 +157,7 @@ impl Inventory {
     /// the same request is not counted twice. Returns false if there is no such product.
     pub async fn receive(&self, product: &str, count: u64, before: u64) -> anyhow::Result<bool> {
         let key = key_of(product);
-        while let Some(Stored { mut value, version }) = read::<Product>(&self.table, &key).await? {
+        while let Some(VersionedValue { mut value, version }) = read::<Product>(&self.table, &key).await? {
             ensure!(
                 value.received == before,
                 "another delivery has been recorded in the meantime: check whether it was this one"

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use trilith_client::{Condition, ContentKind, PutOptions, QueryFilter, QueryOptions, Table};
 
 use crate::inventory::{Inventory, Product, key_of};
-use crate::store::{Stored, json, parse, read};
+use crate::store::{VersionedValue, json, parse, read};
 
 /// The time to live of a cart.
 const CART_TTL: Duration = Duration::from_mins(30);
@@ -138,7 +138,7 @@ impl Orders {
     /// Continues an order until it is placed or refused.
     async fn continue_order(&self, name: &str) -> anyhow::Result<Order> {
         loop {
-            let Stored { mut value, version } =
+            let VersionedValue { mut value, version } =
                 read::<Order>(&self.table, name).await?.context("there is no such order")?;
             value.state = match value.state {
                 State::New => {
@@ -165,7 +165,7 @@ impl Orders {
     /// Moves a sold order from the state `from` to the next one. Does nothing if the order is in
     /// another state, so that a double click is only one step.
     pub async fn advance(&self, name: &str, from: State) -> anyhow::Result<()> {
-        let Stored { mut value, version } =
+        let VersionedValue { mut value, version } =
             read::<Order>(&self.table, name).await?.context("there is no such order")?;
         if value.state != from {
             return Ok(());

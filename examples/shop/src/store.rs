@@ -10,21 +10,24 @@ use trilith_client::{ContentKind, Item, Operation, PutOptions, Table};
 
 /// A value and its version. A write can require that the version is unchanged.
 #[derive(Debug, Clone)]
-pub struct Stored<T> {
+pub struct VersionedValue<T> {
     pub value: T,
     pub version: u64,
 }
 
 /// Reads the value of a key.
-pub async fn read<T: DeserializeOwned>(table: &Table, key: &str) -> anyhow::Result<Option<Stored<T>>> {
+pub async fn read<T: DeserializeOwned>(
+    table: &Table,
+    key: &str,
+) -> anyhow::Result<Option<VersionedValue<T>>> {
     table.get(key.to_owned()).await?.map(|item| parse(&item)).transpose()
 }
 
 /// Parses the value of an item.
-pub fn parse<T: DeserializeOwned>(item: &Item) -> anyhow::Result<Stored<T>> {
+pub fn parse<T: DeserializeOwned>(item: &Item) -> anyhow::Result<VersionedValue<T>> {
     let value = serde_json::from_slice(&item.value);
     let value = value.with_context(|| format!("the value of {:?} is invalid", item.key))?;
-    Ok(Stored { value, version: item.version })
+    Ok(VersionedValue { value, version: item.version })
 }
 
 /// Encodes a value.

@@ -16,7 +16,7 @@ use crate::cluster::last_valid;
 use crate::cluster::validate::is_being_restored;
 use crate::context::Context;
 use crate::dataplane::{Member, NamespacedName, percent, stable_message};
-use crate::reconciler::{Next, Pass, Reconciled};
+use crate::reconciler::{NextReconcile, Pass, ReconciledResource};
 use crate::runtime::objects;
 
 /// How often the progress is read.
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The reason and the message of the condition `Complete`.
 type Progress = (Reason, String);
 
-impl Reconciled for KVBackup {
+impl ReconciledResource for KVBackup {
     fn cluster_name(&self) -> Option<&str> {
         Some(&self.spec.cluster)
     }
@@ -34,7 +34,7 @@ impl Reconciled for KVBackup {
         self.spec.deletion_policy == Retention::Delete
     }
 
-    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
+    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<NextReconcile> {
         let (context, key, now) = (pass.context, &pass.cluster, pass.now);
         if pass.is_deleted {
             return delete(self, context, key).await;
@@ -49,7 +49,7 @@ impl Reconciled for KVBackup {
                 .iter_mut()
                 .for_each(|condition| condition.observed_generation = Some(generation));
             objects::patch_status(&context.client, self, &before, after).await?;
-            return Ok(Next::Done);
+            return Ok(NextReconcile::Done);
         }
         let progress = match last_valid::cluster(context, key) {
             None => Ok((Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
@@ -72,9 +72,9 @@ impl Reconciled for KVBackup {
         let has_ended = after.ended_at.is_some();
         objects::patch_status(&context.client, self, &before, after).await?;
         Ok(match reason {
-            _ if has_ended => Next::Done,
-            Reason::BackingUp => Next::After(POLL_INTERVAL),
-            _ => Next::FAILED,
+            _ if has_ended => NextReconcile::Done,
+            Reason::BackingUp => NextReconcile::After(POLL_INTERVAL),
+            _ => NextReconcile::FAILED,
         })
     }
 }
@@ -153,7 +153,7 @@ fn complete(status: &mut KVBackupStatus, summary: &BackupSummary) -> Progress {
 }
 
 /// Deletes the backup if the policy says so. Without its cluster, it stays in the store.
-async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> kube::Result<Next> {
+async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> kube::Result<NextReconcile> {
     let remains = context.cluster_remains(key).await?;
     let id = backup.status.as_ref().and_then(|status| status.id.as_deref());
     if let Some(id) = id.filter(|_| remains && backup.spec.deletion_policy == Retention::Delete) {
@@ -162,10 +162,10 @@ async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> k
             let message = format!("the backup is not deleted yet: {}", stable_message(&error));
             let reason = Reason::Deleting.as_str();
             context.events.publish_warning(&backup.object_ref(&()), reason, &message).await;
-            return Ok(Next::FAILED);
+            return Ok(NextReconcile::FAILED);
         }
     }
-    Ok(Next::Done)
+    Ok(NextReconcile::Done)
 }
 
 async fn member(context: &Context, key: &NamespacedName) -> Result<Member, ClientError> {

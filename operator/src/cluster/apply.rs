@@ -51,12 +51,12 @@ pub struct BlockedStep {
     pub step: Step,
     /// The explanation for humans.
     pub why: String,
-    pub by: BlockedBy,
+    pub by: BlockCause,
 }
 
 /// What blocked a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BlockedBy {
+pub enum BlockCause {
     /// The data plane reports that the step would lose a quorum or data.
     SafetyCheck,
     /// The data plane rejected the step.
@@ -147,7 +147,7 @@ impl Executor<'_> {
         &self,
         reference: &ObjectReference,
         step: &Step,
-        by: BlockedBy,
+        by: BlockCause,
         why: &str,
     ) {
         tracing::info!(cluster = self.name(), step = step.name(), why, "a step is blocked");
@@ -157,11 +157,11 @@ impl Executor<'_> {
         }
         let note = format!("Blocked: {step}. {why}");
         match by {
-            BlockedBy::Conflict => {}
-            BlockedBy::SafetyCheck => {
+            BlockCause::Conflict => {}
+            BlockCause::SafetyCheck => {
                 self.context.events.publish_normal(reference, "StepBlocked", &note).await;
             }
-            BlockedBy::DataPlane | BlockedBy::Unreachable | BlockedBy::ApiServer => {
+            BlockCause::DataPlane | BlockCause::Unreachable | BlockCause::ApiServer => {
                 self.context.events.publish_warning(reference, "StepFailed", &note).await;
             }
         }
@@ -329,7 +329,7 @@ impl Executor<'_> {
             return Ok(());
         }
         let why = format!("Claim {} already exists and belongs to another owner.", claim.name_any());
-        Err((BlockedBy::ApiServer, why))
+        Err((BlockCause::ApiServer, why))
     }
 
     async fn label_claim(&self, claim: &str, label: &str, value: &str) -> StepResult {
@@ -359,7 +359,7 @@ impl Executor<'_> {
             let own = labels::query(&labels::of_cluster(&self.name()));
             let left = api.list(&ListParams::default().labels(&own)).await.map_err(api_server)?;
             if let Some(claim) = left.items.first() {
-                return Err((BlockedBy::Conflict, format!("Claim {} still exists.", claim.name_any())));
+                return Err((BlockCause::Conflict, format!("Claim {} still exists.", claim.name_any())));
             }
         }
         Ok(())
@@ -374,22 +374,22 @@ impl Executor<'_> {
         Some((cluster, cluster.pool(name)?))
     }
 
-    fn connection(&self) -> Result<Connection, (BlockedBy, String)> {
+    fn connection(&self) -> Result<Connection, (BlockCause, String)> {
         let connection = self.context.connections.get(&namespaced_name(self.resource));
-        connection.ok_or_else(|| (BlockedBy::Unreachable, "No pod has an address yet.".to_owned()))
+        connection.ok_or_else(|| (BlockCause::Unreachable, "No pod has an address yet.".to_owned()))
     }
 
-    fn address(&self, pod: &str) -> Result<String, (BlockedBy, String)> {
-        self.found.address(pod).ok_or_else(|| (BlockedBy::Unreachable, format!("{pod} has no address yet.")))
+    fn address(&self, pod: &str) -> Result<String, (BlockCause, String)> {
+        self.found.address(pod).ok_or_else(|| (BlockCause::Unreachable, format!("{pod} has no address yet.")))
     }
 
     /// A pod that has joined the cluster, preferably a ready one.
-    fn member(&self) -> Result<&str, (BlockedBy, String)> {
+    fn member(&self) -> Result<&str, (BlockCause, String)> {
         let members = self.found.observed.pods.iter().filter(|pod| matches!(pod.identity, Identity::Node(_)));
         let best =
             members.filter(|pod| self.found.hosts.contains_key(&pod.name)).min_by_key(|pod| !pod.ready);
         best.map_or_else(
-            || Err((BlockedBy::Unreachable, "No pod has joined the cluster yet.".to_owned())),
+            || Err((BlockCause::Unreachable, "No pod has joined the cluster yet.".to_owned())),
             |pod| Ok(pod.name.as_str()),
         )
     }
@@ -411,33 +411,33 @@ impl Executor<'_> {
     }
 }
 
-type StepResult = Result<(), (BlockedBy, String)>;
+type StepResult = Result<(), (BlockCause, String)>;
 
-fn data_plane(error: trilith_client::Error) -> (BlockedBy, String) {
+fn data_plane(error: trilith_client::Error) -> (BlockCause, String) {
     tracing::info!(%error, "the data plane did not execute a step");
     (
-        if error.is_unreachable() { BlockedBy::Unreachable } else { BlockedBy::DataPlane },
+        if error.is_unreachable() { BlockCause::Unreachable } else { BlockCause::DataPlane },
         stable_message(&error),
     )
 }
 
-fn api_server(error: kube::Error) -> (BlockedBy, String) {
-    (BlockedBy::ApiServer, objects::api_error_message(&error))
+fn api_server(error: kube::Error) -> (BlockCause, String) {
+    (BlockCause::ApiServer, objects::api_error_message(&error))
 }
 
-fn object(error: ObjectError) -> (BlockedBy, String) {
+fn object(error: ObjectError) -> (BlockCause, String) {
     let by =
-        if matches!(error, ObjectError::Stale { .. }) { BlockedBy::Conflict } else { BlockedBy::ApiServer };
+        if matches!(error, ObjectError::Stale { .. }) { BlockCause::Conflict } else { BlockCause::ApiServer };
     (by, error.to_string())
 }
 
 /// The observed state is outdated. The next reconcile makes a new plan.
-fn conflict(what: impl Into<String>) -> (BlockedBy, String) {
-    (BlockedBy::Conflict, what.into())
+fn conflict(what: impl Into<String>) -> (BlockCause, String) {
+    (BlockCause::Conflict, what.into())
 }
 
-fn unsafe_step(why: String) -> (BlockedBy, String) {
-    (BlockedBy::SafetyCheck, why)
+fn unsafe_step(why: String) -> (BlockCause, String) {
+    (BlockCause::SafetyCheck, why)
 }
 
 /// The reason of a step's Event: its name in `CamelCase`.

@@ -14,7 +14,7 @@ use proto::v1::problem::Kind as ProblemKind;
 use serde_json::json;
 
 use super::admission;
-use super::apply::{BlockedBy, Executor, Outcome};
+use super::apply::{BlockCause, Executor, Outcome};
 use super::certificates;
 use super::intent::Intent;
 use super::last_valid;
@@ -24,10 +24,10 @@ use super::plan::{Plan, Problem, Restore, Step, plan_deletion, restore_state};
 use super::scale_subresource;
 use super::stateful_sets;
 use super::status::{Facts, Report, deletion_report, invalid_report, metrics_refresh_in, status, tag};
-use super::validate::{Invalid, ValidCluster, validate};
-use crate::context::{Context, Monitored};
+use super::validate::{InvalidSpec, ValidCluster, validate};
+use crate::context::{Context, MonitorUpdate};
 use crate::dataplane::NamespacedName;
-use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
+use crate::reconciler::{NextReconcile, Pass, RESYNC_INTERVAL, ReconciledResource};
 use crate::runtime::caches;
 use crate::runtime::objects::{self, ObjectError};
 
@@ -42,7 +42,7 @@ const POLL_SECONDS: u64 = 30;
 /// How often the operator checks whether the kind `ServiceMonitor` exists, in seconds.
 const KIND_CHECK_INTERVAL_SECONDS: i64 = 600;
 
-impl Reconciled for KVCluster {
+impl ReconciledResource for KVCluster {
     const REPORTS_WHILE_PAUSED: bool = true;
 
     fn cluster_name(&self) -> Option<&str> {
@@ -53,7 +53,7 @@ impl Reconciled for KVCluster {
         self.spec.claim_retention.when_deleted == Retention::Delete
     }
 
-    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
+    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<NextReconcile> {
         let (effective, invalid) = last_valid::effective(pass.context, self).await?;
         let found = observe::objects(&pass.context.caches, &effective, pass.now.as_second());
         if pass.is_deleted {
@@ -71,10 +71,10 @@ impl Reconciled for KVCluster {
 /// If the spec is `invalid`, the resource has the last valid one, unless there never was any.
 async fn reconcile_spec(
     resource: &KVCluster,
-    invalid: Option<&Invalid>,
+    invalid: Option<&InvalidSpec>,
     pass: &Pass<'_>,
     mut found: ClusterState,
-) -> kube::Result<Next> {
+) -> kube::Result<NextReconcile> {
     let (context, key, now) = (pass.context, &pass.cluster, pass.now);
     let tls = certificates::observe(pass, resource).await.and_then(|secrets| secrets.tls);
     observe::query_data_plane(&context.connections, key, tls, &mut found).await;
@@ -159,7 +159,7 @@ async fn declare_security(
 
 async fn execute(
     resource: &KVCluster,
-    invalid: Option<&Invalid>,
+    invalid: Option<&InvalidSpec>,
     context: &Context,
     cluster: &ValidCluster,
     found: &ClusterState,
@@ -225,7 +225,7 @@ async fn apply_service_monitor(
     if !kind_exists {
         tracing::info!(cluster = cluster.name, "the kind ServiceMonitor does not exist, so none is created");
     }
-    let seen = Monitored { generation: cluster.generation, kind_exists, at: now };
+    let seen = MonitorUpdate { generation: cluster.generation, kind_exists, at: now };
     context.monitored.lock().insert(key, seen);
     Ok(())
 }
@@ -234,12 +234,12 @@ async fn reconcile_deletion(
     resource: &KVCluster,
     pass: &Pass<'_>,
     found: &ClusterState,
-) -> kube::Result<Next> {
+) -> kube::Result<NextReconcile> {
     // The current policy counts: if it was changed to Retain, the data is kept.
     let delete = resource.needs_finalizer(pass);
     // The Secrets of the CAs must lose their owner before it is gone.
     if !delete && certificates::reconcile(pass, resource, None).await.changes_owner() {
-        return Ok(Next::FAILED);
+        return Ok(NextReconcile::FAILED);
     }
     let plan = if pass.is_paused {
         Plan::default()
@@ -248,7 +248,7 @@ async fn reconcile_deletion(
     };
     let outcome = Executor::new(pass.context, resource, None, found, &plan).execute().await;
     if outcome.done.contains(&Step::ConfirmDeletion) {
-        return Ok(Next::Done);
+        return Ok(NextReconcile::Done);
     }
     let before = resource.status.clone().unwrap_or_default();
     let generation = resource.metadata.generation.unwrap_or_default();
@@ -260,7 +260,7 @@ async fn reconcile_deletion(
 async fn report_invalid(
     resource: &KVCluster,
     context: &Context,
-    invalid: &Invalid,
+    invalid: &InvalidSpec,
     now: Timestamp,
 ) -> kube::Result<()> {
     let report = invalid_report(invalid);
@@ -389,12 +389,12 @@ fn recorded_image(resource: &KVCluster, found: &ClusterState) -> Option<String> 
     ran_well.then_some(recorded)
 }
 
-fn next_reconcile(planned: Option<u64>, outcome: &Outcome, refused: bool) -> Next {
+fn next_reconcile(planned: Option<u64>, outcome: &Outcome, refused: bool) -> NextReconcile {
     match outcome.blocked.as_ref().map(|held| held.by) {
-        Some(BlockedBy::Conflict) if !refused => Next::Retry(CONFLICT_RETRY_DELAY),
-        Some(BlockedBy::SafetyCheck) if !refused => Next::Retry(SAFETY_RETRY_DELAY),
-        None if !refused => Next::After(planned.map_or(RESYNC_INTERVAL, Duration::from_secs)),
-        _ => Next::FAILED,
+        Some(BlockCause::Conflict) if !refused => NextReconcile::Retry(CONFLICT_RETRY_DELAY),
+        Some(BlockCause::SafetyCheck) if !refused => NextReconcile::Retry(SAFETY_RETRY_DELAY),
+        None if !refused => NextReconcile::After(planned.map_or(RESYNC_INTERVAL, Duration::from_secs)),
+        _ => NextReconcile::FAILED,
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crds::KVCluster;
 use kube::{Api, ResourceExt};
 
-use super::validate::{Invalid, validate};
+use super::validate::{InvalidSpec, validate};
 use crate::context::Context;
 use crate::dataplane::NamespacedName;
 
@@ -23,7 +23,7 @@ pub fn cluster(context: &Context, key: &NamespacedName) -> Option<Arc<KVCluster>
 pub async fn effective(
     context: &Context,
     declared: &KVCluster,
-) -> kube::Result<(KVCluster, Option<Invalid>)> {
+) -> kube::Result<(KVCluster, Option<InvalidSpec>)> {
     let mut resource = declared.clone();
     let Err(invalid) = validate(declared, &context.node_image, None) else { return Ok((resource, None)) };
     // The cached status may still lack the record of the previous spec, which would then be overwritten with

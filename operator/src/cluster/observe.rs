@@ -28,8 +28,8 @@ use super::objects::{
     ports::{GRPC, PEER},
 };
 use super::observed::{
-    Claim, FailedChange, Identity, Machine, MissingPod, Observed, Pod, PoolTemplate, Predecessor, Recorded,
-    RestartRequests, Seat, Set, Volume,
+    Claim, FailedChange, Identity, Machine, MissingPod, ObservedCluster, Pod, PoolTemplate, Predecessor,
+    RecordedStatus, RestartRequests, Seat, Set, Volume,
 };
 use super::stateful_sets;
 use super::validate::ValidCluster;
@@ -52,7 +52,7 @@ const MAX_QUERIED_MEMBERS: usize = 5;
 #[derive(Debug, Clone, Default)]
 pub struct ClusterState {
     /// The input of planning.
-    pub observed: Observed,
+    pub observed: ObservedCluster,
     /// The `StatefulSets`.
     pub sets: BTreeMap<Seat, Arc<StatefulSet>>,
     /// The IP address of each pod, if it has one.
@@ -124,7 +124,7 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
             pod.problem = format!("it cannot be scheduled: {missing}");
         }
     }
-    let observed = Observed {
+    let observed = ObservedCluster {
         now,
         pods,
         claims,
@@ -155,7 +155,7 @@ pub async fn find_predecessor(
 }
 
 /// What the previous status has recorded about the data plane.
-fn recorded(status: KVClusterStatus) -> Recorded {
+fn recorded(status: KVClusterStatus) -> RecordedStatus {
     let members = status.nodes.into_iter().filter(|node| node.state != NodeState::Removed);
     let available = find_condition(&status.conditions, ConditionType::Available);
     let unavailable = available.filter(|available| available.status != "True");
@@ -171,7 +171,7 @@ fn recorded(status: KVClusterStatus) -> Recorded {
         let seat = Seat { pool: pool.name, ordinal: u32::try_from(missing.ordinal).ok()? };
         Some(MissingPod { seat, inputs: missing.inputs_hash, since: missing.since.0.as_second() })
     });
-    Recorded {
+    RecordedStatus {
         missing_pods: missing_pods.collect(),
         is_secure: holds(ConditionType::Secure),
         restore_hash: status.restore_hash,

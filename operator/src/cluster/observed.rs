@@ -24,7 +24,7 @@ const MIN_UNREADY_SECONDS: i64 = 5;
 
 /// The input of planning, together with the desired state.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Observed {
+pub struct ObservedCluster {
     /// The time, in seconds since 1970.
     pub now: i64,
     /// The pods of all pools.
@@ -40,7 +40,7 @@ pub struct Observed {
     /// The view of the data plane.
     pub data: DataPlane,
     /// What the status has recorded.
-    pub recorded: Recorded,
+    pub recorded: RecordedStatus,
     /// The last cluster that has saved backups under this namespace and name.
     pub predecessor: Predecessor,
     /// Why the API server would reject pods, or the claims and `StatefulSets` that they still need. It is asked
@@ -83,7 +83,7 @@ pub enum Predecessor {
 /// What the status has recorded about the data plane. It is needed while the cluster does not
 /// respond.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Recorded {
+pub struct RecordedStatus {
     /// The cluster version. None: the cluster has never responded.
     pub cluster_version: Option<u32>,
     /// Whether the cluster requires TLS and authentication.
@@ -157,7 +157,7 @@ pub struct Pod {
     /// Whether the container has never run. Such a pod has no state to lose.
     pub never_ran: bool,
     /// The current run of the container. None: it does not run.
-    pub running: Option<Running>,
+    pub running: Option<CurrentRun>,
     /// How long the container ran before its last crash, in seconds, if it is in a crash loop.
     pub crashed_after: Option<i64>,
     /// The problem that Kubernetes reports, or an empty string.
@@ -179,7 +179,7 @@ pub struct RestartRequests {
 
 /// The current run of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Running {
+pub struct CurrentRun {
     /// When it began, in seconds since 1970.
     pub since: i64,
     /// Whether the node has opened its data and serves requests. After a crash this can take long.
@@ -403,7 +403,7 @@ fn is_pull_problem(problem: &str) -> bool {
     problem.starts_with(IMAGE_PULL_FAILED) || problem.starts_with(IMAGE_NEVER_PULLED)
 }
 
-impl Observed {
+impl ObservedCluster {
     /// Whether the machine of a pod is not ready.
     pub fn is_on_lost_machine(&self, pod: &Pod) -> bool {
         pod.machine.as_ref().and_then(|name| self.machines.get(name)).is_some_and(|machine| !machine.ready)

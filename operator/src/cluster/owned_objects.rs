@@ -15,7 +15,7 @@ use super::objects::{
     config_map, disruption_budget, inheritance, network_policy, service, service_account, service_monitor,
 };
 use super::observe::ClusterState;
-use super::observed::Observed;
+use super::observed::ObservedCluster;
 use super::plan::Plan;
 use super::validate::ValidCluster;
 use crate::context::Context;
@@ -28,7 +28,7 @@ use crate::runtime::objects::{self, MANAGER, ManagedObject, ObjectError};
 pub async fn apply(
     context: &Context,
     cluster: &ValidCluster,
-    observed: &Observed,
+    observed: &ObservedCluster,
     plan: &Plan,
 ) -> Result<(), ObjectError> {
     let (client, caches) = (&context.client, &context.caches);

@@ -48,7 +48,7 @@ pub use security::{current_mode, obstacle as security_obstacle};
 pub use step::{DrainReason, Gate, Step};
 
 use super::intent::Intent;
-use super::observed::{Observed, Pod};
+use super::observed::{ObservedCluster, Pod};
 use crate::dataplane::DataPlane;
 
 /// The seconds until the next reconcile while an operation is in progress. Watches trigger most
@@ -155,7 +155,7 @@ enum Decision {
 }
 
 /// Plans the next steps for a cluster.
-pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
+pub fn plan(declared: &Intent, observed: &ObservedCluster) -> Plan {
     let mut intent = declared.clone();
     for pool in &mut intent.pools {
         pool.storage = claim_size(pool, observed);
@@ -207,7 +207,7 @@ pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
 }
 
 /// The seconds until the next reconcile.
-fn requeue(plan: &Plan, intent: &Intent, observed: &Observed) -> Option<u64> {
+fn requeue(plan: &Plan, intent: &Intent, observed: &ObservedCluster) -> Option<u64> {
     let has_obstacle = !plan.problems.is_empty() || plan.spread_obstacle.is_some();
     let timers = [
         plan.operation.map(|_| OPERATION_REQUEUE_SECONDS),
@@ -222,7 +222,7 @@ fn requeue(plan: &Plan, intent: &Intent, observed: &Observed) -> Option<u64> {
 }
 
 /// Whether the data plane is unhealthy or its state is unknown.
-fn is_unhealthy(observed: &Observed) -> bool {
+fn is_unhealthy(observed: &ObservedCluster) -> bool {
     match &observed.data {
         DataPlane::Unknown => !observed.pods.is_empty(),
         DataPlane::Uninitialised => false,
@@ -236,7 +236,7 @@ fn is_unhealthy(observed: &Observed) -> bool {
 
 /// Plans the deletion of a cluster. With `delete_claims` the data is deleted too, and the finalizer
 /// keeps the resource until then.
-pub fn plan_deletion(cluster: &str, observed: &Observed, delete_claims: bool) -> Plan {
+pub fn plan_deletion(cluster: &str, observed: &ObservedCluster, delete_claims: bool) -> Plan {
     let steps = deletion::steps(cluster, observed, delete_claims);
     let operation = Some(Operation::Delete);
     Plan { steps, operation, requeue: Some(OPERATION_REQUEUE_SECONDS), ..Plan::default() }
@@ -248,8 +248,8 @@ impl Plan {
         self.steps.is_empty()
     }
 
-    fn add_operations(&mut self, intent: &Intent, observed: &Observed) {
-        let decide = |plan: &mut Self, operation, decide: fn(&Intent, &Observed) -> Decision| {
+    fn add_operations(&mut self, intent: &Intent, observed: &ObservedCluster) {
+        let decide = |plan: &mut Self, operation, decide: fn(&Intent, &ObservedCluster) -> Decision| {
             let decision = plan.if_admitted(intent, observed, operation, decide(intent, observed));
             plan.add_decision(operation, decision)
         };
@@ -323,7 +323,7 @@ impl Plan {
     fn if_admitted(
         &self,
         intent: &Intent,
-        observed: &Observed,
+        observed: &ObservedCluster,
         operation: Operation,
         turn: Decision,
     ) -> Decision {
@@ -363,7 +363,7 @@ impl Problem {
     }
 
     /// The problem of a node whose container fails. A corrected spec may restore a majority without any lost machine.
-    fn failing_member(observed: &Observed) -> Option<Self> {
+    fn failing_member(observed: &ObservedCluster) -> Option<Self> {
         let mut scheduled =
             observed.pods.iter().filter(|pod| pod.machine.is_some() && !observed.is_on_lost_machine(pod));
         scheduled
@@ -386,7 +386,7 @@ impl Problem {
 
 /// The template of a pool. Fields that need no restart follow the spec; the pod template stays. A pool without
 /// pods follows the spec, so that pods start with it after hibernation, unless a pod has failed with it.
-fn current_template(intent: &Intent, observed: &Observed, pool: &str) -> Template {
+fn current_template(intent: &Intent, observed: &ObservedCluster, pool: &str) -> Template {
     let Some(template) = observed.templates.get(pool) else { return Template::Declared };
     let is_stopped = observed.started_seats(pool).next().is_none();
     let declared = intent.pool(pool).is_some_and(|pool| {
@@ -397,7 +397,7 @@ fn current_template(intent: &Intent, observed: &Observed, pool: &str) -> Templat
 }
 
 /// Stops all pods. The claims are kept for the restart.
-fn hibernate(plan: &mut Plan, intent: &Intent, observed: &Observed) {
+fn hibernate(plan: &mut Plan, intent: &Intent, observed: &ObservedCluster) {
     let running = observed.sets.iter().filter(|(_, set)| set.replicas > 0);
     let steps = running.map(|(seat, _)| Step::ScaleStatefulSet {
         seat: seat.clone(),

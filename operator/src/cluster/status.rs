@@ -17,7 +17,7 @@ use super::objects::labels;
 use super::observe::ClusterState;
 use super::observed::{Identity, Pod, Volume};
 use super::plan::{Operation, Plan, Restore, Step, plan_id, restore_state};
-use super::validate::{Invalid, ValidCluster};
+use super::validate::{InvalidSpec, ValidCluster};
 use crate::runtime::status_metrics;
 
 mod fault_tolerance;
@@ -39,7 +39,7 @@ pub struct Facts<'a> {
     /// The result of executing the plan.
     pub outcome: &'a Outcome,
     /// The mistakes of the spec, if `cluster` is the last valid one.
-    pub invalid: Option<&'a Invalid>,
+    pub invalid: Option<&'a InvalidSpec>,
     /// An error of the API server that is not related to a step.
     pub api_error: Option<(Reason, &'a str)>,
 }

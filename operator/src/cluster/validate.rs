@@ -49,7 +49,7 @@ pub struct Problem {
 /// All problems of an invalid spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
-pub struct Invalid(pub Vec<Problem>);
+pub struct InvalidSpec(pub Vec<Problem>);
 
 /// The setting that lets clients authenticate without TLS.
 pub const PLAINTEXT_CLIENTS: &str = "plaintext_clients";
@@ -81,7 +81,7 @@ pub fn validate(
     cluster: &KVCluster,
     default_image: &str,
     recorded_image: Option<&str>,
-) -> Result<ValidCluster, Invalid> {
+) -> Result<ValidCluster, InvalidSpec> {
     let mut problems = Problems::default();
     let spec = &cluster.spec;
     let name = cluster.metadata.name.clone().unwrap_or_default();
@@ -106,7 +106,7 @@ pub fn validate(
     let uid = problems.uid(cluster.metadata.uid.as_deref());
     let owner = cluster.controller_owner_ref(&());
     let (Some(uid), Some(owner), []) = (uid, owner, problems.0.as_slice()) else {
-        return Err(Invalid(problems.0));
+        return Err(InvalidSpec(problems.0));
     };
     let security = security(cluster);
     let is_required = security.as_ref().is_some_and(|security| security.mode == SecurityMode::Required);

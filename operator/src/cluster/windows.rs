@@ -24,7 +24,7 @@ pub struct Window {
 
 /// When the next maintenance window opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Opening {
+pub struct NextWindow {
     /// The time, in seconds since 1970.
     pub at: i64,
     /// The seconds until then.
@@ -45,16 +45,16 @@ impl Window {
 
 impl Windows {
     /// When the next window opens. None: nodes may be restarted now.
-    pub fn next_opening(&self, now: i64) -> Option<Opening> {
+    pub fn next_opening(&self, now: i64) -> Option<NextWindow> {
         if self.0.iter().any(|window| window.age(now) < window.duration) {
             return None;
         }
         let left = self.0.iter().map(|window| WEEK - window.age(now)).min()?;
-        Some(Opening { at: now + left, seconds: left.unsigned_abs() })
+        Some(NextWindow { at: now + left, seconds: left.unsigned_abs() })
     }
 }
 
-impl fmt::Display for Opening {
+impl fmt::Display for NextWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Timestamp::from_second(self.at).unwrap_or_default().fmt(f)
     }

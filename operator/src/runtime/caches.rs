@@ -375,9 +375,9 @@ mod tests {
     /// Many objects must not block the initial sync while no controller is running.
     #[tokio::test]
     async fn caches_are_synced_before_any_controller_runs() {
-        const MANY: usize = 3_000;
+        const OBJECT_COUNT: usize = 3_000;
         let server = ApiServer::default();
-        for number in 0..MANY {
+        for number in 0..OBJECT_COUNT {
             let name = format!("kv{number}");
             let pod =
                 json!({ "metadata": { "name": name, "namespace": "shop", "labels": { INSTANCE: name } } });
@@ -392,6 +392,6 @@ mod tests {
             Caches::start(&client, &WatchScope::Namespace("shop".to_owned()), &cluster_scoped);
         let synced = tokio::time::timeout(Duration::from_mins(4), caches.wait_until_synced()).await;
         assert!(synced.is_ok_and(|synced| synced.is_ok()), "a watch must not wait for a controller");
-        assert_eq!((caches.pods.len(), caches.tables.len()), (MANY, MANY));
+        assert_eq!((caches.pods.len(), caches.tables.len()), (OBJECT_COUNT, OBJECT_COUNT));
     }
 }

@@ -12,7 +12,7 @@ use super::plan::{plan, plan_deletion};
 use super::status::{invalid_status, is_building, split_or_merge, status};
 use super::validate::{for_deletion, validate};
 use crate::context::Context;
-use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
+use crate::reconciler::{NextReconcile, Pass, RESYNC_INTERVAL, ReconciledResource};
 use crate::runtime::objects;
 
 /// The delay while the connection to an available cluster is being opened.
@@ -24,9 +24,9 @@ const UNREACHABLE_REQUEUE_DELAY: Duration = Duration::from_secs(30);
 
 /// The shortest and the longest delay before a table is tried again that the nodes had no room for.
 /// A change of the cluster, and the deletion of a table, trigger a reconcile at once.
-const NO_ROOM: Next = Next::Backoff(Duration::from_secs(30), RESYNC_INTERVAL);
+const NO_ROOM: NextReconcile = NextReconcile::Backoff(Duration::from_secs(30), RESYNC_INTERVAL);
 
-impl Reconciled for KVTable {
+impl ReconciledResource for KVTable {
     const REPORTS_WHILE_PAUSED: bool = true;
 
     fn cluster_name(&self) -> Option<&str> {
@@ -40,13 +40,13 @@ impl Reconciled for KVTable {
             && for_deletion(self).is_some_and(|table| table.drop_on_delete)
     }
 
-    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
+    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<NextReconcile> {
         let (context, now, deleting) = (pass.context, pass.now, pass.is_deleted);
         let before = self.status.clone().unwrap_or_default();
         let generation = self.metadata.generation.unwrap_or_default();
         let table = match if deleting { Ok(for_deletion(self)) } else { validate(self).map(Some) } {
             Ok(Some(table)) => table,
-            Ok(None) => return Ok(Next::Done),
+            Ok(None) => return Ok(NextReconcile::Done),
             Err(invalid) => {
                 let after = invalid_status(&before, &invalid.to_string(), generation, now);
                 if after != before {
@@ -56,11 +56,11 @@ impl Reconciled for KVTable {
                         .await;
                 }
                 objects::patch_status(&context.client, self, &before, after).await?;
-                return Ok(Next::After(RESYNC_INTERVAL));
+                return Ok(NextReconcile::After(RESYNC_INTERVAL));
             }
         };
         let Some(mut observed) = observe(pass, self).await else {
-            return Ok(Next::Retry(CONNECT_RETRY_DELAY));
+            return Ok(NextReconcile::Retry(CONNECT_RETRY_DELAY));
         };
         if deleting && table.drop_on_delete && !context.cluster_remains(&pass.cluster).await? {
             observed.cluster = Cluster::Deleting;
@@ -72,13 +72,13 @@ impl Reconciled for KVTable {
         };
         let outcome = execute(context, self, &plan).await;
         if deleting && outcome.blocked.is_none() && plan.problem.is_none() {
-            return Ok(Next::Done);
+            return Ok(NextReconcile::Done);
         }
         let after = status(&before, &table, generation, (&observed, &plan, &outcome), now);
         publish_new_problem(self, context, &before, &after).await;
         objects::patch_status(&context.client, self, &before, after).await?;
         if let Some((_, failure)) = &outcome.blocked {
-            return Ok(if failure.reason == Reason::Blocked { NO_ROOM } else { Next::FAILED });
+            return Ok(if failure.reason == Reason::Blocked { NO_ROOM } else { NextReconcile::FAILED });
         }
         let in_progress = observed.restore.is_some()
             || split_or_merge(&observed).is_some()
@@ -86,9 +86,9 @@ impl Reconciled for KVTable {
         let unhealthy = observed.partitions.iter().any(|partition| !partition.problem.is_empty());
         // While a node is down, all tables are unhealthy, and may be so for hours.
         if unhealthy && !in_progress && plan.steps.is_empty() {
-            return Ok(Next::FAILED);
+            return Ok(NextReconcile::FAILED);
         }
-        Ok(Next::After(match &observed.cluster {
+        Ok(NextReconcile::After(match &observed.cluster {
             _ if !plan.steps.is_empty() => OPERATION_REQUEUE_DELAY,
             // A change of the cluster triggers a reconcile once it responds. This is for a missed
             // event.

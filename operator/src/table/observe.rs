@@ -20,7 +20,7 @@ use crate::runtime::status_metrics;
 /// The observed state of a table.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Observed {
+pub struct ObservedTable {
     /// The state of the table's cluster.
     pub cluster: Cluster,
     /// The table with this name, if the cluster responds and has one.
@@ -84,14 +84,14 @@ const UNAVAILABLE_AFTER_SECONDS: i64 = 10;
 
 /// Reads the state of a table. None: the cluster is available, but this operator has just started
 /// and is not connected to it yet.
-pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<Observed> {
+pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<ObservedTable> {
     let (context, key, now) = (pass.context, pass.cluster.clone(), pass.now);
-    let mut observed = Observed {
+    let mut observed = ObservedTable {
         claimants: claimants(context, table),
         paused: pass.is_paused,
         has_existed: table.status.as_ref().is_some_and(|status| status.table_id.is_some()),
         used_restore: table.status.as_ref().and_then(|status| status.observed_restore.clone()),
-        ..Observed::default()
+        ..ObservedTable::default()
     };
     let Some(cluster) = last_valid::cluster(context, &key) else { return Some(observed) };
     if cluster.metadata.deletion_timestamp.is_some() {

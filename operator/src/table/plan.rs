@@ -12,7 +12,7 @@ use proto::v1::{TableOptions, Transactions};
 use units::counted;
 
 use super::indexes::{Difference, difference};
-use super::observe::{Claimant, Cluster, Observed};
+use super::observe::{Claimant, Cluster, ObservedTable};
 use super::validate::ValidTable;
 use crate::dataplane::{TableView, restore_target};
 
@@ -65,7 +65,7 @@ pub struct Plan {
 }
 
 /// Plans the next steps for a declared table.
-pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
+pub fn plan(table: &ValidTable, observed: &ObservedTable, cluster: &str) -> Plan {
     if observed.paused {
         return paused();
     }
@@ -143,7 +143,7 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
 }
 
 /// Plans the next steps for a table whose resource is being deleted.
-pub fn plan_deletion(table: &ValidTable, observed: &Observed) -> Plan {
+pub fn plan_deletion(table: &ValidTable, observed: &ObservedTable) -> Plan {
     if observed.paused {
         return paused();
     }
@@ -168,7 +168,7 @@ pub fn plan_deletion(table: &ValidTable, observed: &Observed) -> Plan {
 }
 
 /// The declared restore. One that was left in the spec does not bring back its old data again.
-fn restore(table: &ValidTable, observed: &Observed) -> Option<Step> {
+fn restore(table: &ValidTable, observed: &ObservedTable) -> Option<Step> {
     let from = table.restore.clone()?;
     let is_wanted = from == TableRestore::default() || table.restore != observed.used_restore;
     is_wanted.then(|| Step::Restore { name: table.name.to_string(), from })
@@ -199,7 +199,7 @@ fn paused() -> Plan {
 }
 
 /// Another resource that owns the table. None: the given resource owns it.
-fn other_owner<'a>(table: &ValidTable, observed: &'a Observed, owner: &str) -> Option<&'a Claimant> {
+fn other_owner<'a>(table: &ValidTable, observed: &'a ObservedTable, owner: &str) -> Option<&'a Claimant> {
     let living = observed.claimants.iter().find(|claimant| claimant.uid == owner);
     living.or_else(|| observed.claimants.first()).filter(|holder| holder.uid != table.owner)
 }
@@ -341,12 +341,12 @@ mod tests {
         uids.iter().map(claimant).collect()
     }
 
-    fn observed(table: Option<TableView>) -> Observed {
-        Observed {
+    fn observed(table: Option<TableView>) -> ObservedTable {
+        ObservedTable {
             cluster: Cluster::Reachable,
             table,
             claimants: claimants(&["uid-1"]),
-            ..Observed::default()
+            ..ObservedTable::default()
         }
     }
 
@@ -356,12 +356,12 @@ mod tests {
         let mut add = |case: &str, plan: &Plan| write!(transcript, "{case}\n{plan}").unwrap();
         add(
             "no cluster",
-            &plan(&declared(), &Observed { cluster: Cluster::Missing, ..observed(None) }, "kv"),
+            &plan(&declared(), &ObservedTable { cluster: Cluster::Missing, ..observed(None) }, "kv"),
         );
         let unreachable = Cluster::Unreachable("no node is ready".to_owned());
         add(
             "an unreachable cluster",
-            &plan(&declared(), &Observed { cluster: unreachable, ..observed(None) }, "kv"),
+            &plan(&declared(), &ObservedTable { cluster: unreachable, ..observed(None) }, "kv"),
         );
         add("no table", &plan(&ValidTable { drop_on_delete: true, ..declared() }, &observed(None), "kv"));
         add("as declared", &plan(&declared(), &observed(Some(present("uid-1"))), "kv"));
@@ -398,7 +398,7 @@ mod tests {
         add("being merged", &plan(&exactly, &observed(Some(merging)), "kv"));
         let grown = TableView { partitions: 12, ..present("uid-1") };
         add("split by load", &plan(&declared(), &observed(Some(grown)), "kv"));
-        add("paused", &plan(&changed, &Observed { paused: true, ..observed(None) }, "kv"));
+        add("paused", &plan(&changed, &ObservedTable { paused: true, ..observed(None) }, "kv"));
         insta::assert_snapshot!(transcript);
     }
 
@@ -450,7 +450,7 @@ mod tests {
 
     #[test]
     fn an_unavailable_cluster_gets_no_new_tables() {
-        let unavailable = |table| Observed {
+        let unavailable = |table| ObservedTable {
             unavailable: Some("2 of 8 partitions have no leader".to_owned()),
             ..observed(table)
         };
@@ -487,7 +487,7 @@ mod tests {
     fn a_table_name_has_one_owner() {
         let mut transcript = String::new();
         let mut add = |case: &str, plan: &Plan| write!(transcript, "{case}\n{plan}").unwrap();
-        let two = |table| Observed { claimants: claimants(&["uid-0", "uid-1"]), ..observed(table) };
+        let two = |table| ObservedTable { claimants: claimants(&["uid-0", "uid-1"]), ..observed(table) };
         add("no table: the oldest resource gets it", &plan(&declared(), &two(None), "kv"));
         add("the other resource owns it", &plan(&declared(), &two(Some(present("uid-0"))), "kv"));
         add("this resource owns it", &plan(&declared(), &two(Some(present("uid-1"))), "kv"));
@@ -508,15 +508,15 @@ mod tests {
         add("delete", &plan_deletion(&drops, &existing()));
         add(
             "the cluster is being deleted",
-            &plan_deletion(&drops, &Observed { cluster: Cluster::Deleting, ..existing() }),
+            &plan_deletion(&drops, &ObservedTable { cluster: Cluster::Deleting, ..existing() }),
         );
         let unreachable = Cluster::Unreachable("no node is ready".to_owned());
         add(
             "the cluster is unreachable",
-            &plan_deletion(&drops, &Observed { cluster: unreachable, ..existing() }),
+            &plan_deletion(&drops, &ObservedTable { cluster: unreachable, ..existing() }),
         );
-        add("paused", &plan_deletion(&drops, &Observed { paused: true, ..existing() }));
-        let other = Observed { claimants: claimants(&["uid-0"]), ..observed(Some(present("uid-0"))) };
+        add("paused", &plan_deletion(&drops, &ObservedTable { paused: true, ..existing() }));
+        let other = ObservedTable { claimants: claimants(&["uid-0"]), ..observed(Some(present("uid-0"))) };
         add("another resource owns it", &plan_deletion(&drops, &other));
         insta::assert_snapshot!(transcript);
     }

@@ -15,7 +15,7 @@ use proto::v1::{self, HistorySettings, IndexStatus, PartitionStatus, index_statu
 use units::counted;
 
 use super::apply::Outcome;
-use super::observe::{Cluster, Observed};
+use super::observe::{Cluster, ObservedTable};
 use super::plan::{Plan, Step};
 use super::validate::ValidTable;
 use crate::dataplane::percent;
@@ -26,7 +26,7 @@ pub fn status(
     before: &KVTableStatus,
     table: &ValidTable,
     generation: i64,
-    (observed, plan, outcome): (&Observed, &Plan, &Outcome),
+    (observed, plan, outcome): (&ObservedTable, &Plan, &Outcome),
     now: Timestamp,
 ) -> KVTableStatus {
     let present = observed.table.as_ref();
@@ -120,7 +120,7 @@ fn finding(type_: ConditionType, holds: ConditionStatus, reason: Reason, message
 }
 
 fn findings(
-    observed: &Observed,
+    observed: &ObservedTable,
     plan: &Plan,
     outcome: &Outcome,
     unhealthy: &[&PartitionStatus],
@@ -207,7 +207,7 @@ fn findings(
     vec![ready, progressing, degraded]
 }
 
-fn exceeded_quota(observed: &Observed) -> Option<(Reason, String)> {
+fn exceeded_quota(observed: &ObservedTable) -> Option<(Reason, String)> {
     let max_bytes = observed.table.as_ref()?.options.max_bytes();
     let bytes: u64 = observed.partitions.iter().map(|partition| partition.approximate_bytes).sum();
     let quota = units::show_bytes(max_bytes);
@@ -237,7 +237,7 @@ fn shown_index(status: &IndexStatus) -> ShownIndex {
 }
 
 /// The progress of a split or merge of partitions, if there is one.
-pub fn split_or_merge(observed: &Observed) -> Option<(Reason, String)> {
+pub fn split_or_merge(observed: &ObservedTable) -> Option<(Reason, String)> {
     let table = observed.table.as_ref().filter(|table| table.target_partitions > 0)?;
     let (present, wanted) = (table.partitions, table.target_partitions);
     let message = match present <= wanted {

@@ -36,7 +36,7 @@ pub struct ValidTable {
 /// All problems of an invalid spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.join("; "))]
-pub struct Invalid(pub Vec<String>);
+pub struct InvalidSpec(pub Vec<String>);
 
 /// The table of a resource that is being deleted. The spec is not validated, because an invalid
 /// resource must be deletable too. None: the name is invalid, so there is no such table.
@@ -57,7 +57,7 @@ pub fn for_deletion(table: &KVTable) -> Option<ValidTable> {
 
 /// Validates a table. The API server already checks most of this, but the installed definition may
 /// be older than the operator.
-pub fn validate(table: &KVTable) -> Result<ValidTable, Invalid> {
+pub fn validate(table: &KVTable) -> Result<ValidTable, InvalidSpec> {
     let spec = &table.spec;
     let mut problems = Vec::new();
     let name = TableName::parse(table.table_name());
@@ -121,7 +121,7 @@ pub fn validate(table: &KVTable) -> Result<ValidTable, Invalid> {
             restore: spec.restore.clone(),
             drop_on_delete: spec.deletion_policy == Retention::Delete,
         }),
-        _ => Err(Invalid(problems)),
+        _ => Err(InvalidSpec(problems)),
     }
 }
 

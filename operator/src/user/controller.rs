@@ -21,7 +21,7 @@ use crate::cluster::last_valid;
 use crate::cluster::validate::{is_being_restored, rotation_grace_period, security};
 use crate::context::{Context, Data};
 use crate::dataplane::{Member, NamespacedName, stable_message};
-use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
+use crate::reconciler::{NextReconcile, Pass, RESYNC_INTERVAL, ReconciledResource};
 use crate::runtime::objects;
 
 /// The delay while the cluster is not ready for the user.
@@ -46,7 +46,7 @@ struct StoredSecret {
     password_error: Option<Obstacle>,
 }
 
-impl Reconciled for KVUser {
+impl ReconciledResource for KVUser {
     fn cluster_name(&self) -> Option<&str> {
         Some(&self.spec.cluster)
     }
@@ -55,7 +55,7 @@ impl Reconciled for KVUser {
         true
     }
 
-    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
+    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<NextReconcile> {
         let (context, key) = (pass.context, &pass.cluster);
         let before = self.status.clone().unwrap_or_default();
         let mut after = before.clone();
@@ -79,17 +79,19 @@ impl Reconciled for KVUser {
             None => Err(obstacle(Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
         };
         let next = match &result {
-            Ok(()) if pass.is_deleted => return Ok(Next::Done),
+            Ok(()) if pass.is_deleted => return Ok(NextReconcile::Done),
             Ok(()) => {
                 let expiry = after.previous_password_expires_at.as_ref();
-                Next::After(expiry.map_or(RESYNC_INTERVAL, |at| at.0.duration_since(pass.now).unsigned_abs()))
+                NextReconcile::After(
+                    expiry.map_or(RESYNC_INTERVAL, |at| at.0.duration_since(pass.now).unsigned_abs()),
+                )
             }
             // The end of a hibernation triggers a reconcile.
-            Err(Obstacle { reason: Reason::Hibernated, .. }) => Next::After(RESYNC_INTERVAL),
+            Err(Obstacle { reason: Reason::Hibernated, .. }) => NextReconcile::After(RESYNC_INTERVAL),
             Err(Obstacle { reason: Reason::ClusterNotReady, .. }) => {
-                Next::Retry(if is_restoring { RESTORE_DELAY } else { WAIT_DELAY })
+                NextReconcile::Retry(if is_restoring { RESTORE_DELAY } else { WAIT_DELAY })
             }
-            Err(_) => Next::FAILED,
+            Err(_) => NextReconcile::FAILED,
         };
         objects::patch_status(&context.client, self, &before, status(after, self, result, pass.now)).await?;
         Ok(next)

@@ -96,7 +96,7 @@ mod tests {
     }
 
     /// Merges until no merge is left.
-    fn unite(mut runs: Vec<BucketRange>, wanted: usize) -> Vec<BucketRange> {
+    fn merge_all(mut runs: Vec<BucketRange>, wanted: usize) -> Vec<BucketRange> {
         loop {
             let pairs = merges(&runs, wanted, |_| 0);
             if pairs.is_empty() {
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn the_shortest_neighbours_with_the_lowest_distance_are_merged() {
-        let of = |from: u16, wanted| lengths(&unite(BucketCount::DEFAULT.split(from), wanted));
+        let of = |from: u16, wanted| lengths(&merge_all(BucketCount::DEFAULT.split(from), wanted));
         assert_eq!(of(16, 4), [16; 4]);
         assert_eq!(of(8, 3), [32, 16, 16]);
         assert_eq!(of(5, 1), [64]);
@@ -164,7 +164,7 @@ mod tests {
         #[test]
         fn merges_reach_the_wanted_number_and_lose_no_bucket(from in 1_u16..64, wanted in 1_usize..70) {
             let before = BucketCount::DEFAULT.split(from);
-            let after = unite(before.clone(), wanted);
+            let after = merge_all(before.clone(), wanted);
             prop_assert_eq!(after.len(), wanted.min(before.len()));
             let all: Vec<u16> = after.iter().flat_map(|run| run.iter()).map(|bucket| bucket.0).collect();
             prop_assert_eq!(all, (0..64).collect::<Vec<_>>());

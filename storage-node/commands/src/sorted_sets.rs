@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use self::combinations::{Operation, combine, store_combination, zintercard};
-use self::ranges::{By, count, range, remove_range, zrange, zrangestore};
+use self::ranges::{RangeKind, count, range, remove_range, zrange, zrangestore};
 use self::sorted_set::{Element, SortedSet, decode_score};
 use crate::arguments::{
     at_least, first_as_timeout, float, is, last_as_timeout, negatable, non_negative, rest, word,
@@ -41,18 +41,18 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::new("bzpopmax", -3, Remove, BEFORE_TIMEOUT, |c, w| wait(c, w, End::Max)).blocking(last_as_timeout),
     Command::new("zmpop", -4, Remove, Keys::Counted(1), |c, w| pop_many(c, w, false)),
     Command::new("bzmpop", -5, Remove, Keys::Counted(2), |c, w| pop_many(c, w, true)).blocking(first_as_timeout),
-    Command::new("zcount", 4, Read, Keys::FIRST, |c, w| count(c, w, By::Score)),
-    Command::new("zlexcount", 4, Read, Keys::FIRST, |c, w| count(c, w, By::Member)),
+    Command::new("zcount", 4, Read, Keys::FIRST, |c, w| count(c, w, RangeKind::Score)),
+    Command::new("zlexcount", 4, Read, Keys::FIRST, |c, w| count(c, w, RangeKind::Member)),
     Command::new("zrange", -4, Read, Keys::FIRST, zrange),
-    Command::new("zrevrange", -4, Read, Keys::FIRST, |c, w| range(c, w, By::Rank, End::Max)),
-    Command::new("zrangebyscore", -4, Read, Keys::FIRST, |c, w| range(c, w, By::Score, End::Min)),
-    Command::new("zrevrangebyscore", -4, Read, Keys::FIRST, |c, w| range(c, w, By::Score, End::Max)),
-    Command::new("zrangebylex", -4, Read, Keys::FIRST, |c, w| range(c, w, By::Member, End::Min)),
-    Command::new("zrevrangebylex", -4, Read, Keys::FIRST, |c, w| range(c, w, By::Member, End::Max)),
+    Command::new("zrevrange", -4, Read, Keys::FIRST, |c, w| range(c, w, RangeKind::Rank, End::Max)),
+    Command::new("zrangebyscore", -4, Read, Keys::FIRST, |c, w| range(c, w, RangeKind::Score, End::Min)),
+    Command::new("zrevrangebyscore", -4, Read, Keys::FIRST, |c, w| range(c, w, RangeKind::Score, End::Max)),
+    Command::new("zrangebylex", -4, Read, Keys::FIRST, |c, w| range(c, w, RangeKind::Member, End::Min)),
+    Command::new("zrevrangebylex", -4, Read, Keys::FIRST, |c, w| range(c, w, RangeKind::Member, End::Max)),
     Command::new("zrangestore", -5, Write, Keys::TWO, zrangestore),
-    Command::new("zremrangebyrank", 4, Remove, Keys::FIRST, |c, w| remove_range(c, w, By::Rank)),
-    Command::new("zremrangebyscore", 4, Remove, Keys::FIRST, |c, w| remove_range(c, w, By::Score)),
-    Command::new("zremrangebylex", 4, Remove, Keys::FIRST, |c, w| remove_range(c, w, By::Member)),
+    Command::new("zremrangebyrank", 4, Remove, Keys::FIRST, |c, w| remove_range(c, w, RangeKind::Rank)),
+    Command::new("zremrangebyscore", 4, Remove, Keys::FIRST, |c, w| remove_range(c, w, RangeKind::Score)),
+    Command::new("zremrangebylex", 4, Remove, Keys::FIRST, |c, w| remove_range(c, w, RangeKind::Member)),
     Command::new("zunion", -3, Read, Keys::Counted(1), |c, w| combine(c, w, Operation::Union)),
     Command::new("zinter", -3, Read, Keys::Counted(1), |c, w| combine(c, w, Operation::Intersection)),
     Command::new("zdiff", -3, Read, Keys::Counted(1), |c, w| combine(c, w, Operation::Difference)),

@@ -14,7 +14,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server::memory_pressure;
 use server::servers::{Listeners, Servers};
 use storage_node::config::{
-    ADMIN_SOCKET, Action, Address, CommandLine, Configured, Machine, MemoryBudget, NodeConfig, ThisMachine,
+    ADMIN_SOCKET, Action, Address, CommandLine, LoadedConfig, Machine, MemoryBudget, NodeConfig, ThisMachine,
 };
 use storage_node::control::identity;
 use storage_node::control::node_settings::StartupSettings;
@@ -60,7 +60,7 @@ fn start() -> anyhow::Result<()> {
         }
         Action::Serve(configured) => *configured,
     };
-    let Configured { config, node_settings, cached, cluster_settings_error, create } = configured;
+    let LoadedConfig { config, node_settings, cached, cluster_settings_error, create } = configured;
     if create {
         identity::check_before_creation(&config.data)?;
     }

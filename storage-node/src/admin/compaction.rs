@@ -91,10 +91,10 @@ pub struct Compactor {
     engine: Arc<dyn StateEngine>,
     disk: Arc<DiskMonitor>,
     /// The range that was started last, until a request has received the result.
-    running: tokio::sync::Mutex<Option<Running>>,
+    running: tokio::sync::Mutex<Option<RunningCompaction>>,
 }
 
-struct Running {
+struct RunningCompaction {
     range: KeyRange,
     task: JoinHandle<StateResult<()>>,
 }
@@ -140,7 +140,7 @@ impl Compactor {
     }
 
     /// Starts to compact the first part of a range.
-    async fn start(&self, range: KeyRange) -> Result<Running, Failure> {
+    async fn start(&self, range: KeyRange) -> Result<RunningCompaction, Failure> {
         if self.disk.is_nearly_full() || !self.disk.has_room_for_file() {
             return Err(failure::rejected(
                 "the disk of the node is nearly full, and a compaction needs space for new files: free some \
@@ -153,7 +153,7 @@ impl Compactor {
         let range = range.map_err(|error| failure::internal(error.to_string()))?;
         let (engine, part) = (Arc::clone(&self.engine), range.clone());
         let task = tokio::spawn(threads::blocking(move || engine.rewrite_range(&part)));
-        Ok(Running { range, task })
+        Ok(RunningCompaction { range, task })
     }
 
     fn progress(&self, whole: &KeyRange, position: Bytes) -> CompactNodeResponse {

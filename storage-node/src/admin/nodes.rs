@@ -25,7 +25,7 @@ use crate::repair::node_replacement::Replacements;
 use crate::security::access::{Caller, audited};
 
 /// A node that was silent for this long can be removed without being drained.
-const PRESUMED_DEAD_AFTER: Duration = Duration::from_secs(10);
+const DEAD_NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Nodes {
     pub meta: Arc<MetaLeader>,
@@ -113,7 +113,7 @@ impl Nodes {
     async fn set_node_state(&self, node: &str, to: NodeState) -> Result<NodeResponse, Failure> {
         let state = self.meta.state().await?;
         let node = find_node(&state, node)?;
-        let gone = self.meta.view().silent_for(&state, PRESUMED_DEAD_AFTER);
+        let gone = self.meta.view().silent_for(&state, DEAD_NODE_TIMEOUT);
         let command = SetNodeState {
             node: convert::node_bytes(node),
             state: proto::v1::NodeState::from(to).into(),

@@ -19,7 +19,7 @@ use units::show_bytes;
 use crate::observability::metrics::Counter;
 
 /// This part of a rate is divided evenly even under overload, so that a node can serve new clients.
-const EVEN_PART: f64 = 0.05;
+const EVEN_FRACTION: f64 = 0.05;
 /// A demand is measured over at least this number of seconds.
 const MIN_MEASURED_SECONDS: f64 = 0.5;
 
@@ -156,7 +156,7 @@ impl Quotas {
 fn share(max_rate: u32, own: u64, total: u64, nodes: usize) -> f64 {
     // The total is older than the node's own demand.
     let (max_rate, own, total) = (f64::from(max_rate), own as f64, total.max(own) as f64);
-    let by_demand = total.min(max_rate * (1.0 - EVEN_PART));
+    let by_demand = total.min(max_rate * (1.0 - EVEN_FRACTION));
     by_demand * own / total.max(1.0) + (max_rate - by_demand) / nodes.max(1) as f64
 }
 

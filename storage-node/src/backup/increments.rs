@@ -52,14 +52,14 @@ pub struct Increments {
     node_calls: Arc<NodeCalls>,
     stores: Arc<Stores>,
     /// Locked while an increment is added.
-    known: Mutex<Known>,
+    attempts: Mutex<RecentAttempts>,
     /// The last increment that this node has added.
     last: parking_lot::Mutex<Option<(StoreUrl, Arc<BackupIncrement>)>>,
 }
 
 /// What is known from the last attempts.
 #[derive(Default)]
-struct Known {
+struct RecentAttempts {
     /// When the last increment was started, or tried.
     started_at: Option<Instant>,
     /// Whether it was added. After an error, the last increment is read again.
@@ -69,7 +69,7 @@ struct Known {
 }
 
 /// An increment that was added.
-struct Added {
+struct AddedIncrement {
     catalog: Catalog,
     increment: Arc<BackupIncrement>,
     /// Whether all partitions have responded.
@@ -83,7 +83,7 @@ impl Increments {
             meta,
             node_calls,
             stores,
-            known: Mutex::default(),
+            attempts: Mutex::default(),
             last: parking_lot::Mutex::default(),
         })
     }
@@ -102,25 +102,25 @@ impl Increments {
     }
 
     async fn run_once(&self) {
-        let mut known = self.known.lock().await;
+        let mut attempts = self.attempts.lock().await;
         let Some((state, store)) = self.meta.applied_state().zip(self.stores.url()) else {
-            (*known, *self.last.lock()) = (Known::default(), None);
+            (*attempts, *self.last.lock()) = (RecentAttempts::default(), None);
             return;
         };
         let (tables, last) = (tables(&state), self.last_in(&store).unwrap_or_default());
         let has_new_table = !tables.iter().all(|table| has_begun(&last, table));
-        known.early *= u32::from(has_new_table);
-        let is_due = known.started_at.is_none_or(|started| started.elapsed() >= INTERVAL);
-        let is_early = has_new_table && known.early < MAX_EARLY_INCREMENTS;
+        attempts.early *= u32::from(has_new_table);
+        let is_due = attempts.started_at.is_none_or(|started| started.elapsed() >= INTERVAL);
+        let is_early = has_new_table && attempts.early < MAX_EARLY_INCREMENTS;
         // One more increment records the end of the last table.
         let is_unused = tables.is_empty() && last.saved.is_empty();
         // A new metadata leader must first know the other nodes.
         if is_unused || !is_due && !is_early || self.meta.common_ms(&state).is_none() {
             return;
         }
-        known.early += u32::from(!is_due);
-        known.started_at = Some(clock::now());
-        if let Err(Problem(problem)) = Box::pin(self.add(&mut known, Bytes::new())).await {
+        attempts.early += u32::from(!is_due);
+        attempts.started_at = Some(clock::now());
+        if let Err(Problem(problem)) = Box::pin(self.add(&mut attempts, Bytes::new())).await {
             tracing::warn!(problem, "the newest changes are not in the backup store yet");
         }
     }
@@ -150,10 +150,11 @@ impl Increments {
     }
 
     /// Adds increments until one is enough. Returns false after a timeout.
-    async fn add_until(&self, is_enough: impl Fn(&Added) -> bool) -> bool {
+    async fn add_until(&self, is_enough: impl Fn(&AddedIncrement) -> bool) -> bool {
         let add = async {
-            let mut known = self.known.lock().await;
-            while !Box::pin(self.add(&mut known, Bytes::new())).await.is_ok_and(|added| is_enough(&added)) {
+            let mut attempts = self.attempts.lock().await;
+            while !Box::pin(self.add(&mut attempts, Bytes::new())).await.is_ok_and(|added| is_enough(&added))
+            {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
@@ -161,14 +162,14 @@ impl Increments {
     }
 
     /// Adds an increment with all changes since the last one, up to now or up to a moment.
-    async fn add(&self, known: &mut Known, moment: Bytes) -> Result<Added, Problem> {
+    async fn add(&self, attempts: &mut RecentAttempts, moment: Bytes) -> Result<AddedIncrement, Problem> {
         let url = self.stores.url().ok_or_else(|| Problem("the cluster has no backup store".to_owned()))?;
         let cluster = self.meta.applied_state().and_then(|state| state.cluster());
         let cluster = cluster.ok_or_else(|| Problem("this node is not the metadata leader".to_owned()))?;
         Store::create_folder(&url, Some(cluster))?;
         let catalog = Catalog::new(self.stores.open(&url)?, cluster);
         catalog.check_encryption().await?;
-        let has_succeeded = std::mem::take(&mut known.has_succeeded);
+        let has_succeeded = std::mem::take(&mut attempts.has_succeeded);
         let last = match self.last_in(&url).filter(|_| has_succeeded) {
             Some(last) => last,
             None => Arc::new(last_increment(&catalog).await?),
@@ -217,21 +218,21 @@ impl Increments {
             ..next.get().clone()
         });
         catalog.add_increment(&increment).await?;
-        (known.has_succeeded, *self.last.lock()) = (true, Some((url, Arc::clone(&increment))));
-        Ok(Added { catalog, is_complete: next.is_complete(), increment })
+        (attempts.has_succeeded, *self.last.lock()) = (true, Some((url, Arc::clone(&increment))));
+        Ok(AddedIncrement { catalog, is_complete: next.is_complete(), increment })
     }
 
     /// Gives the present moment of all tables with continuous backup a name.
     pub async fn mark(&self, name: &str) -> Result<(), Failure> {
         let failed = |Problem(why)| failure::rejected(format!("the mark was not created: {why}"));
-        let mut known = self.known.lock().await;
+        let mut attempts = self.attempts.lock().await;
         let state = self.meta.state().await?;
         if tables(&state).is_empty() {
             let why = "no table has continuous backup: `trilith table alter TABLE --history-backup`";
             return Err(failed(Problem(why.to_owned())));
         }
         // Then few changes are left, and the state is pinned for a short time.
-        let Added { catalog, .. } = self.add(&mut known, Bytes::new()).await.map_err(failed)?;
+        let AddedIncrement { catalog, .. } = self.add(&mut attempts, Bytes::new()).await.map_err(failed)?;
         let backup = match catalog.manifest("").await {
             Err(error) if !error.is_permanent() => return Err(failed(error.into())),
             backup => backup.unwrap_or_default(),
@@ -247,7 +248,7 @@ impl Increments {
             let is_enough = |held: &[BucketRun]| without(&buckets, held).is_empty();
             let pinned = moment::take(&self.meta, &self.node_calls, &moment, is_enough).await;
             if pinned.is_some_and(|pinned| is_enough(&pinned)) {
-                let added = self.add(&mut known, moment).await.map_err(failed)?;
+                let added = self.add(&mut attempts, moment).await.map_err(failed)?;
                 if added.is_complete {
                     let BackupIncrement { number: increment, started_ms, .. } = *added.increment;
                     let mark = BackupMark { name: name.to_owned(), increment, started_ms };

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::seams::clock;
 
 /// Without a call for this long, the part gives way to another one.
-const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of a backup that is being verified.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl Verification {
         let mut running = tokio::time::timeout_at(deadline, self.0.lock()).await.ok()?;
         let key = (source.clone(), part.clone());
         let is_same = running.as_ref().is_some_and(|known| known.part == key);
-        let is_busy = running.as_ref().is_some_and(|known| known.last_call.elapsed() < ABANDONED_AFTER);
+        let is_busy = running.as_ref().is_some_and(|known| known.last_call.elapsed() < IDLE_TIMEOUT);
         if !is_same && is_busy {
             drop(running);
             tokio::time::sleep_until(deadline).await;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-const WHOLE: u32 = 1_000_000;
+const MILLION: u32 = 1_000_000;
 
 /// A ratio from 0 to 1, stored in millionths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,12 +19,12 @@ pub struct BadRatio(String);
 impl Ratio {
     /// Creates a ratio from a percentage.
     pub const fn percent(percent: u32) -> Self {
-        Self { millionths: percent * (WHOLE / 100) }
+        Self { millionths: percent * (MILLION / 100) }
     }
 
     /// Whether an item with this random number is not sampled.
     pub fn misses(self, random: u64) -> bool {
-        random % u64::from(WHOLE) >= u64::from(self.millionths)
+        random % u64::from(MILLION) >= u64::from(self.millionths)
     }
 }
 
@@ -34,7 +34,7 @@ impl FromStr for Ratio {
     fn from_str(text: &str) -> Result<Self, BadRatio> {
         let bad = || BadRatio(text.to_owned());
         let number: f64 = text.trim().parse().map_err(|_| bad())?;
-        let millionths = (number * f64::from(WHOLE)).round();
+        let millionths = (number * f64::from(MILLION)).round();
         if !(0.0..=1.0).contains(&number) || (number > 0.0 && millionths < 1.0) {
             return Err(bad());
         }
@@ -45,7 +45,7 @@ impl FromStr for Ratio {
 
 impl fmt::Display for Ratio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        (f64::from(self.millionths) / f64::from(WHOLE)).fmt(f)
+        (f64::from(self.millionths) / f64::from(MILLION)).fmt(f)
     }
 }
 

@@ -4,13 +4,13 @@ use std::time::Duration;
 use super::*;
 
 /// A machine with or without a reachable host name.
-struct Somewhere {
+struct FakeMachine {
     reachable: bool,
     memory: Option<u64>,
     default_memory: Option<u64>,
 }
 
-impl Machine for Somewhere {
+impl Machine for FakeMachine {
     fn host_name(&self) -> Option<String> {
         Some("here".to_owned())
     }
@@ -28,10 +28,10 @@ impl Machine for Somewhere {
     }
 }
 
-const HERE: Somewhere = Somewhere { reachable: true, memory: None, default_memory: None };
+const HERE: FakeMachine = FakeMachine { reachable: true, memory: None, default_memory: None };
 /// A container without a reachable host name, with a memory limit.
-const CONTAINER: Somewhere =
-    Somewhere { reachable: false, memory: Some(512 << 20), default_memory: Some(4 << 30) };
+const CONTAINER: FakeMachine =
+    FakeMachine { reachable: false, memory: Some(512 << 20), default_memory: Some(4 << 30) };
 
 fn flags(line: &str) -> CommandLine {
     let words = std::iter::once("trilith-node").chain(line.split_whitespace());
@@ -294,7 +294,7 @@ fn sizes_are_parts_of_the_memory_setting_or_of_the_container_limit() {
 #[test]
 fn without_a_limit_sizes_are_parts_of_the_memory_that_the_node_should_use() {
     let config = |bytes| {
-        let machine = Somewhere { reachable: true, memory: None, default_memory: Some(bytes) };
+        let machine = FakeMachine { reachable: true, memory: None, default_memory: Some(bytes) };
         validate(flags("--data /data").settings, &machine).unwrap()
     };
     assert_eq!(config(512 << 20), configured("--data /data --memory 512MiB").unwrap());
@@ -310,7 +310,7 @@ fn a_container_limit_that_is_too_small_does_not_prevent_the_start() {
     assert_eq!(config.memory, None);
     assert_eq!(config.block_cache_bytes, 1 << 30);
     assert_eq!(config.write_buffer_bytes, 20 << 20);
-    let tiny = Somewhere { reachable: true, memory: Some(64 << 20), default_memory: None };
+    let tiny = FakeMachine { reachable: true, memory: Some(64 << 20), default_memory: None };
     let config = validate(flags("--data /data").settings, &tiny).unwrap();
     assert_eq!(config.block_cache_bytes, 8 << 20);
     assert_eq!(config.max_pending_write_bytes, config.max_batch_bytes);

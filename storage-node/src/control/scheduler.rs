@@ -11,9 +11,9 @@ use placement::{NodeId, NodeState, PartitionId};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
 use proto::v1::{ChangeReplicasRequest, ChangeReplicasResponse, LogId, MoveStage, StartMoves, command};
-use state_machine::meta::meta_voters::{self, MetaObserved};
+use state_machine::meta::meta_voters::{self, MetaObservation};
 use state_machine::meta::move_records::MAX_ACTIVE_MOVES;
-use state_machine::meta::moves::{self, MovePolicy, Observed, Step};
+use state_machine::meta::moves::{self, MoveObservation, MovePolicy, Step};
 use state_machine::meta::{MetaState, MoveId, MoveRecord, drain};
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ use crate::seams::clock;
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// A node that was silent for this long is considered lost, and its meta replica is replaced.
-const GONE_AFTER: Duration = Duration::from_secs(30);
+const LOST_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_CONCURRENT_STEPS: usize = 16;
 
 mod disks;
@@ -129,8 +129,8 @@ impl Scheduler {
     /// Changes the voters of the meta group.
     async fn change_meta_voters(&self, group: &Arc<Group>, state: &MetaState, view: &ClusterView) -> bool {
         let report = group.report();
-        let (alive, gone) = (view.alive(), view.silent_for(state, GONE_AFTER));
-        let observed = MetaObserved { group: &report, alive: &alive, gone: &gone, max_lag: MAX_LAG };
+        let (alive, gone) = (view.alive(), view.silent_for(state, LOST_NODE_TIMEOUT));
+        let observed = MetaObservation { group: &report, alive: &alive, gone: &gone, max_lag: MAX_LAG };
         let Some(change) = meta_voters::next_change(state, &observed) else { return false };
         if let Some(command) = change.to_command(state) {
             if let Err(error) = self.meta.propose(command).await {
@@ -149,14 +149,14 @@ impl Scheduler {
             self.leaderless.clear();
             return false;
         }
-        let (alive, gone) = (view.alive(), view.silent_for(state, GONE_AFTER));
+        let (alive, gone) = (view.alive(), view.silent_for(state, LOST_NODE_TIMEOUT));
         let known = view.reports().groups(&alive);
         // Elections and missing reports are normal for a short time.
         let now = clock::now();
         let leaderless = state.moving().into_iter().filter(|partition| known.leader(*partition).is_none());
         let since = |partition| (partition, self.leaderless.get(&partition).copied().unwrap_or(now));
         self.leaderless = leaderless.map(since).collect();
-        let is_lost = |since: &Instant| now.duration_since(*since) >= GONE_AFTER;
+        let is_lost = |since: &Instant| now.duration_since(*since) >= LOST_NODE_TIMEOUT;
         let runnable = moves::runnable(state, &self.policy, |partition| {
             !self.leaderless.get(&partition).is_some_and(is_lost)
         });
@@ -197,7 +197,7 @@ impl Scheduler {
             None => None,
         };
         let attempts = self.attempts.get(&(record.id, record.stage)).copied().unwrap_or(0);
-        let observed = Observed { group: group.as_ref(), alive, gone, attempts };
+        let observed = MoveObservation { group: group.as_ref(), alive, gone, attempts };
         let step = moves::damaged_successor(state, view.reports(), record)
             .unwrap_or_else(|| moves::next_step(state, record, &observed, &self.policy));
         let configuration = group.as_ref().and_then(|group| group.configuration);
@@ -283,7 +283,7 @@ impl Scheduler {
     /// Restores the replicas in the map for groups that a delayed request of a former scheduler has
     /// changed.
     async fn repair_groups(&self, state: &MetaState, view: &ClusterView) {
-        let (alive, gone) = (view.alive(), view.silent_for(state, GONE_AFTER));
+        let (alive, gone) = (view.alive(), view.silent_for(state, LOST_NODE_TIMEOUT));
         let known = view.reports().groups(&alive);
         let recovering: BTreeSet<PartitionId> =
             state.active_recoveries().map(|(partition, _)| partition.id).collect();
@@ -292,12 +292,12 @@ impl Scheduler {
                 continue;
             }
             let observed =
-                Observed { group: known.group(partition.id), alive: &alive, gone: &gone, attempts: 0 };
+                MoveObservation { group: known.group(partition.id), alive: &alive, gone: &gone, attempts: 0 };
             let Some(step) = moves::repair_step(state, partition, &observed, &self.policy) else { continue };
             let Some(leader) = known.leader(partition.id) else { continue };
             // The report may be older than the end of the last move, so read the current state.
             let Some(now) = self.meta_client.observe(leader, partition.id).await else { continue };
-            let observed = Observed { group: Some(&now), ..observed };
+            let observed = MoveObservation { group: Some(&now), ..observed };
             if moves::repair_step(state, partition, &observed, &self.policy).as_ref() == Some(&step) {
                 tracing::info!(partition = %partition.id, ?step, "restoring the replicas of a group as in the map");
                 self.request_change(leader, step.to_request(partition.id, now.configuration)).await;

@@ -38,7 +38,7 @@ pub struct Reservation {
 
 /// Why a pool refuses a reservation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exhausted {
+pub enum ReserveError {
     HolderShare,
     UserShare,
     Capacity,
@@ -66,9 +66,9 @@ struct Waiter {
 }
 
 /// Serves the waiters behind one that leaves.
-struct Departure<'a>(&'a Arc<Pool>);
+struct WaiterGuard<'a>(&'a Arc<Pool>);
 
-impl Drop for Departure<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.serve_waiters(self.0.state.lock());
     }
@@ -106,7 +106,7 @@ impl Pool {
     }
 
     /// Reserves at once, ahead of those that wait. More than the capacity counts as the capacity.
-    pub fn try_reserve(self: &Arc<Self>, holder: Holder, bytes: usize) -> Result<Reservation, Exhausted> {
+    pub fn try_reserve(self: &Arc<Self>, holder: Holder, bytes: usize) -> Result<Reservation, ReserveError> {
         let mut reservation = self.empty_reservation(holder);
         reservation.resize(bytes.min(self.capacity)).map(|()| reservation)
     }
@@ -117,7 +117,7 @@ impl Pool {
     /// The caller must hold nothing of this pool, or two callers could wait for each other.
     pub async fn reserve(self: &Arc<Self>, holder: Holder, bytes: usize) -> Reservation {
         // It is dropped after the receiver, so the pool then sees that this waiter has left.
-        let _departure = Departure(self);
+        let _guard = WaiterGuard(self);
         let (grant, granted) = oneshot::channel();
         self.enqueue(holder, Waiter { bytes: bytes.min(self.capacity), grant });
         tokio::task::unconstrained(granted).await.expect("a pool drops only waiters that have left")
@@ -179,28 +179,28 @@ impl Pool {
             }
             match self.check(state, *holder, 0, queue.front()?.bytes) {
                 Ok(()) => return Some(position),
-                Err(Exhausted::HolderShare) => {}
-                Err(Exhausted::UserShare) => waiting_users.push(holder.user),
-                Err(Exhausted::Capacity) => break,
+                Err(ReserveError::HolderShare) => {}
+                Err(ReserveError::UserShare) => waiting_users.push(holder.user),
+                Err(ReserveError::Capacity) => break,
             }
         }
         None
     }
 
     /// Checks whether a reservation may grow. The only one of a holder or a user needs no share.
-    fn check(&self, state: &State, holder: Holder, from: usize, to: usize) -> Result<(), Exhausted> {
+    fn check(&self, state: &State, holder: Holder, from: usize, to: usize) -> Result<(), ReserveError> {
         let free = self.capacity.checked_sub((self.used() - from).saturating_add(to));
         let exceeds_share = |usage: Option<&Usage>, multiple: usize| {
             let others = usage.map_or(0, |usage| usage.bytes - from);
             others > 0 && others.saturating_add(to) > free.unwrap_or(0).saturating_mul(multiple)
         };
         if exceeds_share(state.holders.get(&holder), HOLDER_MULTIPLE) {
-            return Err(Exhausted::HolderShare);
+            return Err(ReserveError::HolderShare);
         }
         if exceeds_share(state.users.get(&holder.user), USER_MULTIPLE) {
-            return Err(Exhausted::UserShare);
+            return Err(ReserveError::UserShare);
         }
-        free.map(drop).ok_or(Exhausted::Capacity)
+        free.map(drop).ok_or(ReserveError::Capacity)
     }
 
     fn record(&self, state: &mut State, holder: Holder, from: usize, to: usize) {
@@ -229,7 +229,7 @@ impl Reservation {
     }
 
     /// Changes the size. Only growth can fail, and the old size then remains.
-    pub fn resize(&mut self, bytes: usize) -> Result<(), Exhausted> {
+    pub fn resize(&mut self, bytes: usize) -> Result<(), ReserveError> {
         if bytes <= self.bytes {
             self.force_resize(bytes);
             return Ok(());

@@ -100,9 +100,9 @@ pub trait Storage: Send + Sync {
 
 /// RocksDB databases in the node's data folder.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct OnDisk;
+pub struct RocksDatabases;
 
-impl Storage for OnDisk {
+impl Storage for RocksDatabases {
     fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
         let config = &node.config;
         let buffer_bytes = node.disk.log_buffer_bytes(config.raft_log_buffer_bytes);

@@ -46,7 +46,7 @@ const MAX_TABLE_BYTES: usize = 22 << 10;
 /// The metrics of this node.
 #[derive(Debug)]
 pub struct History {
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentSteps>,
     /// Notified when a step was added.
     added: Notify,
     files: Arc<Files>,
@@ -54,7 +54,7 @@ pub struct History {
 
 /// The steps in memory.
 #[derive(Debug)]
-struct Recent {
+struct RecentSteps {
     /// The end of each step, and the encoded step, oldest first.
     steps: VecDeque<(u64, Bytes)>,
     recorded_until_ms: u64,
@@ -80,7 +80,7 @@ impl History {
             short: StepFiles::new(folder, ".10s", SHORT_PERIOD_MS, 2, cipher),
             long: StepFiles::new(folder, ".5m", DAY_MS, 15, cipher),
         };
-        let mut recent = Recent { steps: VecDeque::new(), recorded_until_ms: now_ms };
+        let mut recent = RecentSteps { steps: VecDeque::new(), recorded_until_ms: now_ms };
         let read = files.short.repair().and_then(|()| files.long.repair());
         let read = read.and_then(|()| files.short.read(0, |step| recent.add(&step)));
         if let Err(error) = read {
@@ -158,7 +158,7 @@ impl History {
     }
 }
 
-impl Recent {
+impl RecentSteps {
     fn add(&mut self, step: &MetricsStep) {
         if self.steps.len() == MAX_RECENT {
             self.steps.pop_front();

@@ -57,10 +57,10 @@ pub struct Tracing {
 
 /// Records spans if tracing is enabled.
 pub struct Traces {
-    enabled: Option<Enabled>,
+    enabled: Option<ActiveTracer>,
 }
 
-struct Enabled {
+struct ActiveTracer {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
     headers: TraceContextPropagator,
@@ -115,7 +115,7 @@ impl Traces {
             .build();
         let tracer = provider.tracer("trilith-node");
         let headers = TraceContextPropagator::new();
-        Ok(Self { enabled: Some(Enabled { provider, tracer, headers, sampling: tracing.sampling }) })
+        Ok(Self { enabled: Some(ActiveTracer { provider, tracer, headers, sampling: tracing.sampling }) })
     }
 
     /// Reads the trace context of a client's request from its headers.
@@ -181,7 +181,7 @@ impl Traces {
     }
 }
 
-impl Enabled {
+impl ActiveTracer {
     fn parse<'a>(&self, header: impl Fn(&str) -> Option<&'a str>) -> Option<Trace> {
         let traceparent = header("traceparent")?;
         let tracestate = header("tracestate").filter(|state| state.len() <= MAX_TRACESTATE_BYTES);

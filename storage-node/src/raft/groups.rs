@@ -423,7 +423,7 @@ impl Groups {
             let why = "it lacks entries that were purged from the log".to_owned();
             return Err(StateError::Damaged { what: format!("partition {group}"), why }.into());
         }
-        log.drop_overruled(applied)?;
+        log.drop_superseded(applied)?;
         let started = Group::start(StartOptions {
             group,
             replica,

@@ -21,7 +21,7 @@ use super::type_config::{
 use crate::raft::log::Log;
 use crate::raft::log::error::LogError;
 use crate::raft::log::replica::ReplicaLog;
-use crate::raft::log::writer::Done;
+use crate::raft::log::writer::SyncCallback;
 use crate::seams::simulation::{self, Rule};
 
 /// The maximum size of one read for replication or applying, not counting its first entry. An entry
@@ -84,7 +84,7 @@ impl LogStore {
     ///
     /// Nothing is lost. The applied state contains all entries up to its position, and later
     /// entries of the deposed leader were never committed.
-    pub fn drop_overruled(&self, applied: Option<LogId>) -> Result<(), LogError> {
+    pub fn drop_superseded(&self, applied: Option<LogId>) -> Result<(), LogError> {
         let positions = self.log.positions();
         let reaches = |last: LogId| applied.is_some_and(|applied| last.index() >= applied.index());
         if positions.last < applied && positions.last.is_some_and(reaches) {
@@ -143,7 +143,7 @@ impl LogStore {
         applied: Option<LogId>,
         commands: Option<EntryData>,
     ) -> Result<(), LogError> {
-        self.drop_overruled(applied)?;
+        self.drop_superseded(applied)?;
         // After a snapshot, the log may still end before the state.
         if let Some(applied) = applied.filter(|applied| self.log.positions().last < Some(*applied)) {
             self.log.purge(applied)?;
@@ -164,7 +164,7 @@ impl LogStore {
 }
 
 /// Starts a write, and waits until it is durable.
-async fn synced(write: impl FnOnce(Done) -> Result<(), LogError>) -> Result<(), LogError> {
+async fn synced(write: impl FnOnce(SyncCallback) -> Result<(), LogError>) -> Result<(), LogError> {
     let (sender, synced) = oneshot::channel();
     write(Box::new(move || {
         // The caller may have been cancelled.

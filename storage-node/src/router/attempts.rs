@@ -15,7 +15,7 @@ use proto::{OperationKind, ResultKind, failure};
 use super::context::Context;
 use super::local::{self, LocalError};
 use super::operation_properties::operation_label;
-use super::operations::{Prepared, RoutedResult, Router};
+use super::operations::{PreparedOperation, RoutedResult, Router};
 use super::request_metrics::{self, Attempts};
 use super::retry;
 use crate::admission::{Demand, Permit};
@@ -60,7 +60,7 @@ impl Router {
     pub(super) fn begin_routed(
         self: &Arc<Self>,
         context: &Context,
-        prepared: Arc<Prepared>,
+        prepared: Arc<PreparedOperation>,
     ) -> BoxFuture<'static, RoutedResult> {
         let rejected = |failure| std::future::ready((Err(failure), Attempts::default())).boxed();
         let Some(bucket) = prepared.bucket() else {
@@ -100,7 +100,7 @@ impl Router {
     async fn retry_until_done(
         self: Arc<Self>,
         context: Context,
-        prepared: &Prepared,
+        prepared: &PreparedOperation,
         bucket: Bucket,
         (mut pending, first_revision): (Option<PendingAttempt>, Revision),
         attempts: &mut Attempts,
@@ -125,7 +125,7 @@ impl Router {
                 match outcome {
                     Attempt::Done(outcome) => return Ok(outcome),
                     Attempt::Failed(failure)
-                        if retry::may_tell(&failure) && retries_unknown(&context, &kind) =>
+                        if retry::may_resolve_outcome(&failure) && retries_unknown(&context, &kind) =>
                     {
                         retry::count_attempt(kind.to_mut());
                         self.leader_hints.lock().remove(&id);

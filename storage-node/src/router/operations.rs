@@ -85,13 +85,13 @@ pub struct Router {
 }
 
 /// An admitted operation and its table.
-pub(super) struct Prepared {
+pub(super) struct PreparedOperation {
     pub(super) table: Table,
     pub(super) kind: OperationKind,
     pub(super) permit: Permit,
 }
 
-impl Prepared {
+impl PreparedOperation {
     /// The request, if it runs scripts.
     fn scripts(&self) -> Option<&ExecuteRequest> {
         let OperationKind::Execute(request) = &self.kind else { return None };
@@ -285,13 +285,13 @@ impl Router {
     fn begin_with_touches(
         self: &Arc<Self>,
         context: &Context,
-        mut prepared: Prepared,
+        mut prepared: PreparedOperation,
         metrics: &mut RequestMetrics,
     ) -> BoxFuture<'static, RoutedResult> {
         let number = self.number(context, &mut prepared);
         let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
         let outcome = match prepared {
-            Prepared { kind: OperationKind::Batch(batch), table, permit } if !batch.atomic => self
+            PreparedOperation { kind: OperationKind::Batch(batch), table, permit } if !batch.atomic => self
                 .scatter(context, &permit, &table, batch)
                 .map(|outcome| (Ok(outcome), Attempts::default()))
                 .boxed(),
@@ -324,7 +324,7 @@ impl Router {
     fn begin_with_scripts(
         self: &Arc<Self>,
         context: &Context,
-        prepared: Arc<Prepared>,
+        prepared: Arc<PreparedOperation>,
     ) -> BoxFuture<'static, RoutedResult> {
         let router = Arc::clone(self);
         let context = context.clone();
@@ -336,7 +336,7 @@ impl Router {
     }
 
     /// The client must not get NOSCRIPT after the loss of the only node that has its script.
-    async fn cache_scripts(&self, user: &str, prepared: &Prepared) {
+    async fn cache_scripts(&self, user: &str, prepared: &PreparedOperation) {
         let Some(request) = prepared.scripts() else { return };
         for line in &request.commands {
             if let Some(source) = commands::scripts::source_of(&line.words) {
@@ -348,7 +348,7 @@ impl Router {
     }
 
     /// Completes the retry information of a write, and numbers it unless its client can.
-    fn number(&self, context: &Context, prepared: &mut Prepared) -> Option<Number> {
+    fn number(&self, context: &Context, prepared: &mut PreparedOperation) -> Option<Number> {
         retry::sanitize(&mut prepared.kind);
         let mut number = None;
         if context.protocol != Protocol::Grpc && prepared.kind.is_write() && prepared.kind.retry().is_none() {
@@ -407,7 +407,7 @@ impl Router {
         &self,
         context: &Context,
         mut kind: OperationKind,
-    ) -> Result<Prepared, PrepareError> {
+    ) -> Result<PreparedOperation, PrepareError> {
         let authorized =
             self.parts.admission.authorize_operation(context.protocol, &context.caller, &kind)?;
         let table = match self.parts.limits.check(&kind).and_then(|()| self.find_table(kind.table())) {
@@ -429,7 +429,7 @@ impl Router {
             self.map().stored_settings(table.id).map(options).unwrap_or_default();
         let permit = authorized.admit(&table, max_rate, Demand::of(&kind, context.counted_operations))?;
         touch::fill_in(&mut kind, touch_on_read_ms);
-        Ok(Prepared { table, kind, permit })
+        Ok(PreparedOperation { table, kind, permit })
     }
 }
 

@@ -17,7 +17,7 @@ use super::ClientPresence;
 use super::context::Context;
 use super::local::reads::awaited_key;
 use super::operation_properties::{command_label, operation_label};
-use super::operations::Prepared;
+use super::operations::PreparedOperation;
 use super::operations::{Parts, Router};
 use super::pages::PagedRead;
 use crate::observability::Protocol;
@@ -50,7 +50,7 @@ pub(super) struct RequestMetrics {
 
 /// A request with Redis commands.
 struct RedisCommands {
-    prepared: Arc<Prepared>,
+    prepared: Arc<PreparedOperation>,
     has_scripts: bool,
     client: Option<ClientPresence>,
     /// The index of the command that the slow log names.
@@ -130,7 +130,7 @@ impl RequestMetrics {
     }
 
     /// Keeps a request until its end, if it has Redis commands.
-    pub fn keep_commands(&mut self, prepared: &Arc<Prepared>, has_scripts: bool, context: &Context) {
+    pub fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>, has_scripts: bool, context: &Context) {
         if matches!(prepared.kind, OperationKind::Execute(_)) {
             let prepared = Arc::clone(prepared);
             self.commands =

@@ -85,7 +85,7 @@ pub(super) fn is_repeatable(kind: &OperationKind) -> bool {
 }
 
 /// Whether the outcome is unknown, and a retry may tell it.
-pub(super) fn may_tell(failure: &Failure) -> bool {
+pub(super) fn may_resolve_outcome(failure: &Failure) -> bool {
     matches!(failure.details(), Some(Detail::OutcomeUnknown(unknown)) if !unknown.is_final)
 }
 

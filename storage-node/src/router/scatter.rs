@@ -27,7 +27,7 @@ use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_
 use tokio::sync::Semaphore;
 
 use super::context::Context;
-use super::operations::{Prepared, Router};
+use super::operations::{PreparedOperation, Router};
 use crate::admission::Permit;
 use crate::memory::{PartialResults, Purpose};
 use crate::seams::runtime;
@@ -184,7 +184,7 @@ impl Router {
             let Some(kind) = kind else { return std::future::ready(Vec::new()).boxed() };
             let done = self.begin_routed(
                 context,
-                Arc::new(Prepared { table: table.clone(), kind, permit: permit.clone() }),
+                Arc::new(PreparedOperation { table: table.clone(), kind, permit: permit.clone() }),
             );
             return done
                 .map(move |(outcome, _)| vec![(place, outcome.unwrap_or_else(ResultKind::Failure).into())])
@@ -280,8 +280,8 @@ fn with_memory_limit(
     }
 }
 
-fn prepare(permit: &Permit, table: &Table, operations: Vec<Operation>) -> Arc<Prepared> {
-    Arc::new(Prepared {
+fn prepare(permit: &Permit, table: &Table, operations: Vec<Operation>) -> Arc<PreparedOperation> {
+    Arc::new(PreparedOperation {
         permit: permit.clone(),
         table: table.clone(),
         kind: BatchRequest { operations, ..BatchRequest::default() }.into(),

@@ -9,7 +9,7 @@ use proto::failure;
 use proto::v1::{Failure, Reason, WrongEpoch};
 
 use super::context::Context;
-use super::operations::{Prepared, Router};
+use super::operations::{PreparedOperation, Router};
 use crate::admission::{Demand, Permit};
 use crate::raft::Group;
 use crate::security::access::Action;
@@ -89,7 +89,7 @@ impl Router {
 
     /// The current map entries for an operation that reached a partition that does not own all its
     /// keys.
-    pub(super) fn map_entries_for(&self, prepared: &Prepared, partition: PartitionId) -> WrongEpoch {
+    pub(super) fn map_entries_for(&self, prepared: &PreparedOperation, partition: PartitionId) -> WrongEpoch {
         let map = self.map();
         let owners = prepared.kind.keys().into_iter().filter_map(|key| map.route(&prepared.table, key));
         let mut owners: Vec<&Partition> = owners.chain(map.partition(partition)).collect();

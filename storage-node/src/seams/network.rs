@@ -69,7 +69,7 @@ pub type AcceptResult = io::Result<Box<dyn Socket>>;
 pub type ConnectResult = io::Result<Box<dyn ByteStream>>;
 
 /// A connection that is being opened.
-pub type Opening = BoxFuture<'static, ConnectResult>;
+pub type ConnectFuture = BoxFuture<'static, ConnectResult>;
 
 /// Whether connections to other nodes use TLS.
 #[derive(Clone, Default)]

@@ -48,7 +48,7 @@ pub struct Damage {
 
 #[derive(Debug, Default)]
 struct State {
-    stored: Stored,
+    stored: DamageRecord,
     /// Whether the file was written, so that only a person can have removed it.
     is_written: bool,
     /// All errors of the disk until the databases are opened again are one incident.
@@ -61,7 +61,7 @@ struct State {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-struct Stored {
+struct DamageRecord {
     /// The numbers of damaged SST files that are still part of the state.
     state_files: BTreeSet<u64>,
     /// The next start sets the whole state aside.
@@ -96,7 +96,7 @@ impl Damage {
     /// Reads the file in a data folder. An unreadable file counts as empty: damage is found again.
     pub fn open(folder: &Path, clock: WallClock) -> Self {
         let file = folder.join(FILE_NAME);
-        let stored: Option<Stored> =
+        let stored: Option<DamageRecord> =
             fs::read_to_string(&file).ok().and_then(|text| serde_yaml::from_str(&text).ok());
         let state =
             State { is_written: stored.is_some(), stored: stored.unwrap_or_default(), ..State::default() };
@@ -255,7 +255,8 @@ impl Damage {
         let mut state = self.state.lock();
         let before = state.stored.clone();
         change(&mut state);
-        let is_changed = state.stored != before && (state.is_written || state.stored != Stored::default());
+        let is_changed =
+            state.stored != before && (state.is_written || state.stored != DamageRecord::default());
         let Some(file) = self.file.as_ref().filter(|_| is_changed) else { return };
         match write(file, &state.stored) {
             Ok(()) => state.is_written = true,
@@ -264,7 +265,7 @@ impl Damage {
     }
 }
 
-impl Stored {
+impl DamageRecord {
     fn has_state_damage(&self) -> bool {
         self.is_state_unusable || !self.state_files.is_empty()
     }
@@ -278,7 +279,7 @@ fn shorten(cause: &str) -> String {
     cause.chars().take(MAX_CAUSE_CHARS).collect()
 }
 
-fn write(file: &Path, stored: &Stored) -> io::Result<()> {
+fn write(file: &Path, stored: &DamageRecord) -> io::Result<()> {
     let next = file.with_added_extension("next");
     // It may be left over from a crash, or a symbolic link from another user.
     let _ = fs::remove_file(&next);

@@ -15,7 +15,7 @@ use crate::config::Compression;
 use crate::seams::clock;
 
 const ITEMS: u64 = 1_000_000;
-const READ_FOR: Duration = Duration::from_secs(4);
+const READ_TIME: Duration = Duration::from_secs(4);
 /// A tenth of the data.
 const CACHE_BYTES: usize = 64 << 20;
 
@@ -80,7 +80,7 @@ fn filled(folder: &TempDir, chosen: RocksStateOptions) -> (Arc<RocksState>, u64)
 /// Reads keys in a random order. Returns the reads per second.
 fn reads_per_second(state: &RocksState, key: impl Fn(u64) -> Bytes, there: bool) -> u64 {
     let (began, mut count) = (clock::now(), 0);
-    while began.elapsed() < READ_FOR {
+    while began.elapsed() < READ_TIME {
         for _ in 0..1_000 {
             count += 1;
             assert_eq!(state.get(&key(spread(count) % ITEMS)).unwrap().is_some(), there);

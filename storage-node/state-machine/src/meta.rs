@@ -66,4 +66,4 @@ pub use map_cache::MapCache;
 pub use records::{LoadError, RecordChange};
 pub use rejection::Rejection;
 pub use reports::Reports;
-pub use state::{Applied, MetaState, MoveId, MoveRecord, PendingMerge, PendingSplit, UnknownCommand};
+pub use state::{ApplyOutcome, MetaState, MoveId, MoveRecord, PendingMerge, PendingSplit, UnknownCommand};

@@ -20,7 +20,7 @@ pub struct Statement {
 
 /// The result of reading a command.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum ReadOutcome {
     /// A command.
     Statement(Statement),
     /// The line is empty, or the user discarded it.
@@ -37,11 +37,11 @@ pub enum Next {
 }
 
 /// Reads a command of one or more lines.
-pub fn next_statement(lines: &mut impl Lines, table: &str) -> anyhow::Result<Next> {
+pub fn next_statement(lines: &mut impl Lines, table: &str) -> anyhow::Result<ReadOutcome> {
     let mut text = match lines.next_line(&format!("{table}> "))? {
         Line::Text(text) => text,
-        Line::Discarded => return Ok(Next::Discarded),
-        Line::End => return Ok(Next::End),
+        Line::Discarded => return Ok(ReadOutcome::Discarded),
+        Line::End => return Ok(ReadOutcome::End),
     };
     let line = lines.lines_read();
     let (words, why) = loop {
@@ -52,7 +52,7 @@ pub fn next_statement(lines: &mut impl Lines, table: &str) -> anyhow::Result<Nex
                 Line::Text(document) => {
                     break (words_of(before).map(|words| with_argument(words, document)), "");
                 }
-                Line::Discarded => return Ok(Next::Discarded),
+                Line::Discarded => return Ok(ReadOutcome::Discarded),
                 Line::End => break (None, "the text after << is not terminated"),
             }
         } else if ends_with_backslash(&text) && !text.get(..text.len() - 1).is_some_and(ends_in_comment) {
@@ -73,15 +73,15 @@ pub fn next_statement(lines: &mut impl Lines, table: &str) -> anyhow::Result<Nex
                 }
                 text.extend_from_slice(&more);
             }
-            Line::Discarded => return Ok(Next::Discarded),
+            Line::Discarded => return Ok(ReadOutcome::Discarded),
             Line::End => break (None, why),
         }
     };
     lines.remember(&text);
     Ok(match words {
-        None => Next::Unfinished { line, why },
-        Some(words) if words.is_empty() => Next::Discarded,
-        Some(words) => Next::Statement(Statement { words, line }),
+        None => ReadOutcome::Unfinished { line, why },
+        Some(words) if words.is_empty() => ReadOutcome::Discarded,
+        Some(words) => ReadOutcome::Statement(Statement { words, line }),
     })
 }
 
@@ -134,20 +134,20 @@ mod tests {
     use super::super::lines::Script;
     use super::*;
 
-    fn read(script: &str) -> Vec<Next> {
+    fn read(script: &str) -> Vec<ReadOutcome> {
         let mut lines = Script::new(script.as_bytes());
         let mut found = Vec::new();
         loop {
             match next_statement(&mut lines, "t").unwrap() {
-                Next::End => return found,
-                Next::Discarded => {}
+                ReadOutcome::End => return found,
+                ReadOutcome::Discarded => {}
                 next => found.push(next),
             }
         }
     }
 
-    fn statement(line: usize, words: &[&str]) -> Next {
-        Next::Statement(Statement { words: words.iter().map(OsString::from).collect(), line })
+    fn statement(line: usize, words: &[&str]) -> ReadOutcome {
+        ReadOutcome::Statement(Statement { words: words.iter().map(OsString::from).collect(), line })
     }
 
     #[test]
@@ -192,7 +192,9 @@ mod tests {
             [("ping\nput k 'v", "quote"), ("ping\nput k v\\", "backslash"), ("ping\nput k <<END\nv\n", "<<")]
         {
             let found = read(script);
-            let Some(Next::Unfinished { line: 2, why }) = found.last() else { panic!("{script}: {found:?}") };
+            let Some(ReadOutcome::Unfinished { line: 2, why }) = found.last() else {
+                panic!("{script}: {found:?}")
+            };
             assert!(why.contains(part), "{script}: {why}");
         }
     }

@@ -41,7 +41,7 @@ pub(super) struct Reply {
 
 /// An operation in the queue.
 #[derive(Debug)]
-pub(super) struct Queued {
+pub(super) struct QueuedOperation {
     pub(super) operation: v1::Operation,
     pub(super) size: usize,
     pub(super) reply: Reply,
@@ -52,7 +52,7 @@ pub(super) struct Queued {
 #[derive(Debug)]
 pub(super) struct NodeStream {
     /// The length is limited by the pipeline's permits, apart from retries.
-    queue: mpsc::UnboundedSender<Queued>,
+    queue: mpsc::UnboundedSender<QueuedOperation>,
     reader: AbortHandle,
 }
 
@@ -66,7 +66,7 @@ struct InFlight {
 
 /// The frames of a stream.
 struct Frames {
-    queue: mpsc::UnboundedReceiver<Queued>,
+    queue: mpsc::UnboundedReceiver<QueuedOperation>,
     in_flight: Arc<Mutex<InFlight>>,
 }
 
@@ -93,7 +93,7 @@ impl NodeStream {
     }
 
     /// Queues an operation, or returns it if the stream has ended.
-    pub(super) fn push(&self, queued: Queued) -> Result<(), Queued> {
+    pub(super) fn push(&self, queued: QueuedOperation) -> Result<(), QueuedOperation> {
         self.queue.send(queued).map_err(|error| error.0)
     }
 }

@@ -1,10 +1,10 @@
 use super::*;
-use crate::search::{Explored, explore};
+use crate::search::{Exploration, explore};
 
 #[test]
 fn no_read_is_stale() {
     let explored = explore(Lease { without: None, restarts: 2 }).unwrap();
-    assert_eq!(explored, Explored { states: 737_883, unreached: Vec::new() });
+    assert_eq!(explored, Exploration { states: 737_883, unreached: Vec::new() });
 }
 
 #[test]
@@ -19,10 +19,10 @@ fn every_rule_is_necessary() {
         (Rule::NoLeaseAfterTransfer, 0),
         (Rule::TransferRecordedForTheTermOfTheMessage, 0),
     ] {
-        let Err(flaw) = explore(Lease { without: Some(rule), restarts }) else {
+        let Err(violation) = explore(Lease { without: Some(rule), restarts }) else {
             panic!("there is no violation without {rule:?}");
         };
-        println!("Without {rule:?}, {flaw}\n");
-        assert_eq!(flaw.property, "no read is stale");
+        println!("Without {rule:?}, {violation}\n");
+        assert_eq!(violation.property, "no read is stale");
     }
 }

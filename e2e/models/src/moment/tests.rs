@@ -1,10 +1,10 @@
 use super::*;
-use crate::search::{Explored, explore};
+use crate::search::{Exploration, explore};
 
 #[test]
 fn pins_that_count_are_of_one_moment() {
     let explored = explore(Moment { without: None, elections: 2 }).unwrap();
-    assert_eq!(explored, Explored { states: 154_980, unreached: Vec::new() });
+    assert_eq!(explored, Exploration { states: 154_980, unreached: Vec::new() });
 }
 
 #[test]
@@ -18,10 +18,10 @@ fn every_rule_is_necessary() {
         (Rule::SameTerm, 2),
         (Rule::LeaderConfirmedAfterPinning, 1),
     ] {
-        let Err(flaw) = explore(Moment { without: Some(rule), elections }) else {
+        let Err(violation) = explore(Moment { without: Some(rule), elections }) else {
             panic!("there is no violation without {rule:?}");
         };
-        println!("Without {rule:?}, {flaw}\n");
-        assert_eq!(flaw.property, "pins that count are of one moment");
+        println!("Without {rule:?}, {violation}\n");
+        assert_eq!(violation.property, "pins that count are of one moment");
     }
 }

@@ -1,14 +1,14 @@
 use super::*;
-use crate::search::{Explored, can_always_end, explore};
+use crate::search::{Exploration, can_always_end, explore};
 
-const WHOLE: &str = "committed entries are on the disks of a majority";
+const DURABILITY: &str = "committed entries are on the disks of a majority";
 const ELECTED: &str = "a replica that can be elected has all committed entries";
 
 #[test]
 fn a_move_loses_no_committed_entries() {
     for (orders, late, states) in [(1, 2, 180_993), (2, 1, 597_904)] {
         let explored = explore(Moves { without: None, orders, late }).unwrap();
-        assert_eq!(explored, Explored { states, unreached: Vec::new() });
+        assert_eq!(explored, Exploration { states, unreached: Vec::new() });
     }
 }
 
@@ -23,17 +23,17 @@ fn every_rule_is_necessary() {
     for (rule, orders, late, broken) in [
         (Rule::NewIds, 2, 0, ELECTED),
         (Rule::JointChange, 1, 0, ELECTED),
-        (Rule::CompareAndSet, 1, 1, WHOLE),
-        (Rule::OnlyCommittedVotersAreReported, 1, 0, WHOLE),
+        (Rule::CompareAndSet, 1, 1, DURABILITY),
+        (Rule::OnlyCommittedVotersAreReported, 1, 0, DURABILITY),
         (Rule::NewestMap, 1, 0, ELECTED),
-        (Rule::LeaderIsConfirmed, 1, 0, WHOLE),
-        (Rule::ConfigurationIsNamed, 1, 2, WHOLE),
+        (Rule::LeaderIsConfirmed, 1, 0, DURABILITY),
+        (Rule::ConfigurationIsNamed, 1, 2, DURABILITY),
     ] {
-        let Err(flaw) = explore(Moves { without: Some(rule), orders, late }) else {
+        let Err(violation) = explore(Moves { without: Some(rule), orders, late }) else {
             panic!("there is no violation without {rule:?}");
         };
-        println!("Without {rule:?}, {flaw}\n");
-        assert_eq!(flaw.property, broken, "{rule:?}");
+        println!("Without {rule:?}, {violation}\n");
+        assert_eq!(violation.property, broken, "{rule:?}");
     }
 }
 

@@ -39,8 +39,8 @@ impl Reshaping {
         let Some(command) = cluster.logs[part as usize].get(applied).copied() else { return };
         let done = node.apply(self, part, command);
         if cluster.leaders[part as usize].is_some_and(|leader| leader.node == at) {
-            let told = &mut cluster.may_apply[part as usize];
-            *told = (*told).max(applied + 1);
+            let may_apply = &mut cluster.may_apply[part as usize];
+            *may_apply = (*may_apply).max(applied + 1);
             if let (Command::Write(number), true) = (command, done) {
                 cluster.acknowledged = cluster.acknowledged.max(number);
             }

@@ -1,9 +1,9 @@
 use super::*;
-use crate::search::{Explored, can_always_end, explore};
+use crate::search::{Exploration, can_always_end, explore};
 
 const SERVED: &str = "a key is served by one partition";
 const STALE: &str = "no read is stale";
-const KEPT: &str = "a partition that serves the key has all acknowledged writes";
+const DURABILITY: &str = "a partition that serves the key has all acknowledged writes";
 const THERE: &str = "a command finds the local replica that it requires";
 
 const WRITTEN_AND_CRASHED: Reshaping =
@@ -14,19 +14,19 @@ const LATE_AND_CRASHED: Reshaping = Reshaping { without: None, writes: 0, crashe
 #[test]
 fn a_key_is_served_by_one_partition_and_keeps_acknowledged_writes() {
     let unreached = vec!["a request is delayed until after the merge"];
-    assert_eq!(explore(WRITTEN_AND_CRASHED).unwrap(), Explored { states: 168_515, unreached });
+    assert_eq!(explore(WRITTEN_AND_CRASHED).unwrap(), Exploration { states: 168_515, unreached });
 }
 
 #[test]
 fn delayed_requests_are_harmless() {
     let unreached = vec!["the upper group is written while a node has not applied the split"];
-    assert_eq!(explore(LATE).unwrap(), Explored { states: 338_270, unreached });
+    assert_eq!(explore(LATE).unwrap(), Exploration { states: 338_270, unreached });
 }
 
 #[test]
 fn delayed_requests_and_a_crash_are_harmless() {
     let unreached = vec!["the upper group is written while a node has not applied the split"];
-    assert_eq!(explore(LATE_AND_CRASHED).unwrap(), Explored { states: 224_900, unreached });
+    assert_eq!(explore(LATE_AND_CRASHED).unwrap(), Exploration { states: 224_900, unreached });
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_merge_can_always_end() {
 #[test]
 fn every_rule_is_necessary() {
     for (rule, model, broken) in [
-        (Rule::OwnershipAtApply, WRITTEN_AND_CRASHED, KEPT),
+        (Rule::OwnershipAtApply, WRITTEN_AND_CRASHED, DURABILITY),
         (Rule::OwnershipBehindTheBarrier, WRITTEN_AND_CRASHED, STALE),
         (Rule::LeaderAppliesFirst, WRITTEN_AND_CRASHED, SERVED),
         (Rule::FlushedBeforeItIsRecorded, WRITTEN_AND_CRASHED, THERE),
@@ -53,10 +53,10 @@ fn every_rule_is_necessary() {
         (Rule::KeptUntilAbsorbed, LATE, THERE),
         (Rule::FlushedBeforeDestruction, WRITTEN_AND_CRASHED, THERE),
     ] {
-        let Err(flaw) = explore(Reshaping { without: Some(rule), ..model }) else {
+        let Err(violation) = explore(Reshaping { without: Some(rule), ..model }) else {
             panic!("there is no violation without {rule:?}");
         };
-        println!("Without {rule:?}, {flaw}\n");
-        assert_eq!(flaw.property, broken, "{rule:?}");
+        println!("Without {rule:?}, {violation}\n");
+        assert_eq!(violation.property, broken, "{rule:?}");
     }
 }

@@ -168,7 +168,7 @@ pub async fn restore_latest(stage: &Stage<'_>, admin: &Admin, table: &str, resto
                 // The result is checked after the faults.
                 let _ = await_restore(admin, &name).await;
             }
-            Err(error) => stage.clients.trace.say(format_args!("{name} is not restored: {error}")),
+            Err(error) => stage.clients.trace.log(format_args!("{name} is not restored: {error}")),
         }
     }
 }

@@ -49,7 +49,7 @@ impl Clients {
             .await?;
             tokio::time::sleep(SETTLE_TIMEOUT).await;
             let before = leaders(&admin).await?.len();
-            self.trace.say(format_args!("{before} partitions on {} nodes", self.nodes));
+            self.trace.log(format_args!("{before} partitions on {} nodes", self.nodes));
             tokio::time::sleep(STABLE_TIME).await;
             let after = leaders(&admin).await?.len();
             ensure!(after == before, "{before} partitions became {after}");

@@ -41,7 +41,7 @@ impl Clients {
         if has_quotas {
             let rate =
                 Duration::from_secs(QUOTA_OPERATIONS_PER_PAUSE.into()).div_duration_f64(self.pause) as u32;
-            self.trace.say(format_args!("two tables have a quota of {rate} operations per second"));
+            self.trace.log(format_args!("two tables have a quota of {rate} operations per second"));
             set_quotas(&admin, rate).await?;
         }
         let history = Arc::new(History::default());
@@ -82,14 +82,14 @@ impl Clients {
             let items = watchers::contents(&client.table(table).with_deadline(RECOVERY_TIMEOUT)).await?;
             pipelines.check_keys(table, items.keys())?;
             let groups = pipelines.check(table, table, u64::MAX).await?;
-            self.trace.say(format_args!("{groups} groups of keys in table {table} equal their models"));
+            self.trace.log(format_args!("{groups} groups of keys in table {table} equal their models"));
         }
         check_keys(&native.with_deadline(RECOVERY_TIMEOUT), &history).await?;
         try_join_all(queues.iter().map(Queue::check)).await?;
         for copy in &restored {
             let date_ms = backups::await_restore(&admin, copy).await?;
             pipelines.check(NUMBERED_TABLE, copy, date_ms).await?;
-            self.trace.say(format_args!("the restored table {copy} has only whole transactions"));
+            self.trace.log(format_args!("the restored table {copy} has only whole transactions"));
         }
         stage.check_replies()
     }

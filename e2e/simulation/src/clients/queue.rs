@@ -124,7 +124,7 @@ impl<'a> Queue<'a> {
             moves.unknown.len()
         );
         let taken = pops.acknowledged.len() + moved.len();
-        self.stage.clients.trace.say(format_args!("{taken} elements were taken from a queue, each once"));
+        self.stage.clients.trace.log(format_args!("{taken} elements were taken from a queue, each once"));
         Ok(())
     }
 

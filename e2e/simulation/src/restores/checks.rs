@@ -126,7 +126,7 @@ impl Scenario {
                 progress.job.filter(|job| job.ended_ms != 0).context(progress.problem)
             })
             .await?;
-            self.say(format_args!(
+            self.log(format_args!(
                 "the cluster is restored: {}; failure: {:?}",
                 job_summary(&job),
                 job.failure
@@ -162,7 +162,7 @@ impl Scenario {
     /// Restores a table under its name if that is free, and else as a temporary copy.
     async fn restore_table(&mut self, table: &str, backup: &str, to: &str) -> anyhow::Result<RestoreResult> {
         let name = if self.live(table).is_some() { COPY } else { table };
-        self.say(format_args!("restore {table} as {name}, backup {backup:?}, to {to:?}"));
+        self.log(format_args!("restore {table} as {name}, backup {backup:?}, to {to:?}"));
         let source = Some(BackupSource { backup: backup.to_owned(), ..BackupSource::default() });
         let request = RestoreTableRequest {
             name: name.to_owned(),
@@ -206,7 +206,7 @@ impl Scenario {
         }
         let entry = described.table.unwrap_or_default();
         let restore = entry.restored.clone().context("the table does not say what was restored")?;
-        self.say(format_args!(
+        self.log(format_args!(
             "{name} has id {}, and of table {}: {}",
             entry.table,
             restore.table,
@@ -251,7 +251,7 @@ impl Scenario {
     }
 
     fn clear_reason(&self, error: String) -> anyhow::Result<String> {
-        self.say(format_args!("the restore fails: {error}"));
+        self.log(format_args!("the restore fails: {error}"));
         ensure!(REASONS.iter().any(|reason| error.contains(reason)), "the error is not clear: {error}");
         Ok(error)
     }

@@ -29,7 +29,7 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let mut random = StdRng::seed_from_u64(seed);
     let nodes = if random.random_ratio(1, 4) { 3 } else { 1 };
     let keep = random.random_bool(0.5).then(|| format!("last={}", random.random_range(1..=2)));
-    trace.say(format_args!("{nodes} nodes, backup_keep {keep:?}"));
+    trace.log(format_args!("{nodes} nodes, backup_keep {keep:?}"));
     let keep = keep.map(|keep| keep.parse()).transpose()?;
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)

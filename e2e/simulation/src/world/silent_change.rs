@@ -35,7 +35,7 @@ impl World<'_> {
         }
         let Some((name, group)) = changed else { return Ok(()) };
         let partition = group.group;
-        self.trace.say(format_args!("an item of partition {partition} changes on {name}: {change:?}"));
+        self.trace.log(format_args!("an item of partition {partition} changes on {name}: {change:?}"));
         let has_replica = |site: &Site| {
             site.name != name
                 && site.node().and_then(|node| node.member().ok()?.groups.get(group.group)).is_some()
@@ -61,7 +61,7 @@ impl World<'_> {
         }
         self.step_until("a scrub finds the change", |world| is_copied(world) || !checks::is_healthy(&group))?;
         if is_copied(self) {
-            self.trace.say("the partition was moved first, so the run ends");
+            self.trace.log("the partition was moved first, so the run ends");
             return Ok(());
         }
         drop(group);
@@ -79,7 +79,7 @@ impl World<'_> {
             ensure!(self.sim.elapsed() < deadline, "it is not the case that {what}");
             self.step()?;
         }
-        self.trace.say(what);
+        self.trace.log(what);
         Ok(())
     }
 }

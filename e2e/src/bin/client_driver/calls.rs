@@ -29,7 +29,7 @@ pub enum Call {
     Put(Put),
     Delete {
         key: JsonBytes,
-        r#if: Option<If>,
+        r#if: Option<WriteCondition>,
     },
     Exists {
         key: JsonBytes,
@@ -42,7 +42,7 @@ pub enum Call {
         atomic: bool,
     },
     Txn {
-        r#if: Vec<When>,
+        r#if: Vec<TxnCompare>,
         then: Vec<Call>,
         #[serde(default)]
         r#else: Vec<Call>,
@@ -121,7 +121,7 @@ pub struct Put {
     pub json: Option<Value>,
     ttl_ms: Option<u64>,
     content: Option<Content>,
-    r#if: Option<If>,
+    r#if: Option<WriteCondition>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -129,7 +129,7 @@ pub struct Add {
     pub key: JsonBytes,
     pub by: i64,
     ttl_ms: Option<u64>,
-    r#if: Option<If>,
+    r#if: Option<WriteCondition>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -137,7 +137,7 @@ pub struct Change {
     pub key: JsonBytes,
     merge: Option<String>,
     json_patch: Option<String>,
-    r#if: Option<If>,
+    r#if: Option<WriteCondition>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -233,7 +233,7 @@ pub enum Argument {
 /// The condition of a write.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum If {
+pub enum WriteCondition {
     Absent(bool),
     Exists(bool),
     Version(u64),
@@ -241,16 +241,16 @@ pub enum If {
 
 /// A compare of a transaction.
 #[derive(Debug, Deserialize)]
-pub struct When {
+pub struct TxnCompare {
     #[serde(default)]
     pub key: JsonBytes,
     #[serde(flatten)]
-    pub that: That,
+    pub that: Predicate,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum That {
+pub enum Predicate {
     Absent(bool),
     Exists(bool),
     Version(u64),
@@ -417,12 +417,12 @@ impl Acquire {
     }
 }
 
-impl From<If> for Condition {
-    fn from(condition: If) -> Self {
+impl From<WriteCondition> for Condition {
+    fn from(condition: WriteCondition) -> Self {
         match condition {
-            If::Absent(true) | If::Exists(false) => Self::Absent,
-            If::Absent(false) | If::Exists(true) => Self::Exists,
-            If::Version(version) => Self::Version(version),
+            WriteCondition::Absent(true) | WriteCondition::Exists(false) => Self::Absent,
+            WriteCondition::Absent(false) | WriteCondition::Exists(true) => Self::Exists,
+            WriteCondition::Version(version) => Self::Version(version),
         }
     }
 }

@@ -23,7 +23,7 @@ use trilith_client::{
     TableOptions, Txn,
 };
 
-use crate::calls::{Acquire, Argument, Call, Request, That, When, duration};
+use crate::calls::{Acquire, Argument, Call, Predicate, Request, TxnCompare, duration};
 
 /// The client and the locks that it has acquired, by their handles.
 #[derive(Clone)]
@@ -208,17 +208,17 @@ impl Driver {
         })
     }
 
-    fn txn(&self, compares: Vec<When>, then: Vec<Call>, otherwise: Vec<Call>) -> Result<Txn> {
+    fn txn(&self, compares: Vec<TxnCompare>, then: Vec<Call>, otherwise: Vec<Call>) -> Result<Txn> {
         let mut txn = Txn::new();
-        for When { key, that } in compares {
+        for TxnCompare { key, that } in compares {
             txn = txn.when(match that {
-                That::Absent(true) | That::Exists(false) => Compare::absent(key.0),
-                That::Absent(false) | That::Exists(true) => Compare::exists(key.0),
-                That::Version(version) => Compare::version_equals(key.0, version),
-                That::VersionBelow(version) => Compare::version_below(key.0, version),
-                That::Value(value) => Compare::value_equals(key.0, value.0),
-                That::Matches(filter) => Compare::matches(key.0, filter),
-                That::Guard(handle) => self.lock(&handle)?.guard(),
+                Predicate::Absent(true) | Predicate::Exists(false) => Compare::absent(key.0),
+                Predicate::Absent(false) | Predicate::Exists(true) => Compare::exists(key.0),
+                Predicate::Version(version) => Compare::version_equals(key.0, version),
+                Predicate::VersionBelow(version) => Compare::version_below(key.0, version),
+                Predicate::Value(value) => Compare::value_equals(key.0, value.0),
+                Predicate::Matches(filter) => Compare::matches(key.0, filter),
+                Predicate::Guard(handle) => self.lock(&handle)?.guard(),
             });
         }
         for call in then {

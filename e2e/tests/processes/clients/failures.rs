@@ -17,7 +17,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(300);
 /// The time that a call may take after its deadline.
 const TOLERANCE: Duration = Duration::from_millis(500);
 /// The delay that an overloaded node asks for.
-const BUSY: Duration = Duration::from_millis(150);
+const OVERLOAD_DELAY: Duration = Duration::from_millis(150);
 
 /// Compares the requests of all clients with those of the first one.
 pub async fn requests_are_the_same(languages: &[Language]) -> anyhow::Result<()> {
@@ -103,10 +103,10 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     client.writes_once("a stale partition map", &cluster, [stale], &[0, 0]).await?;
     let unknown = || Step::Reject(failure::unknown_table("t"));
     client.writes_once("a new table", &cluster, [unknown(), unknown()], &[0, 0, 0]).await?;
-    let busy = Step::refuse_for(Reason::RateLimit, BUSY);
+    let busy = Step::refuse_for(Reason::RateLimit, OVERLOAD_DELAY);
     let began = Instant::now();
     client.writes_once("an overloaded node", &cluster, [busy], &[0, 0]).await?;
-    ensure!(began.elapsed() >= BUSY, "{} does not wait as long as the node asks", client.name);
+    ensure!(began.elapsed() >= OVERLOAD_DELAY, "{} does not wait as long as the node asks", client.name);
     client.writes_once("a redirect", &cluster, [Step::not_leader(Some(other))], &[0]).await?;
     ensure!(other.retries().len() == 1, "{} does not follow a redirect", client.name);
     client.driver.finish().await?;

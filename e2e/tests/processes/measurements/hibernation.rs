@@ -9,7 +9,7 @@ use e2e::{Cluster, ClusterOptions, Scenario, limit, scenario, until};
 use proto::v1::{GetRequest, PutRequest};
 
 /// How soon a partition hibernates. The default is longer.
-const HIBERNATE_AFTER: &str = "1s";
+const HIBERNATION_DELAY: &str = "1s";
 /// The processor time with all nodes is measured for as long as the outage, but at most this long.
 const MAX_BASELINE: Duration = Duration::from_secs(60);
 /// Processor time that does not depend on the partitions, and differs between measurements. Without
@@ -23,7 +23,7 @@ const SURVIVORS: [usize; 2] = [0, 1];
 #[ignore = "make test-load"]
 async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> {
     let scenario = Scenario::start("hibernation")?;
-    let arguments = ["--hibernate-after", HIBERNATE_AFTER].map(str::to_owned).to_vec();
+    let arguments = ["--hibernate-after", HIBERNATION_DELAY].map(str::to_owned).to_vec();
     let outage = scenario::duration_or(5);
     let partitions = if outage > MAX_BASELINE { 1_000 } else { 300 };
     let options = ClusterOptions { partitions, arguments, ..ClusterOptions::default() };

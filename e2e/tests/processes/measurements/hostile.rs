@@ -23,7 +23,7 @@ const CONNECTIONS_PER_INPUT: usize = 1_500;
 const CONCURRENT_OPENS: usize = 64;
 /// A node may stop reading. Then the rest is not sent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-const MEASURED: Duration = Duration::from_secs(4);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(4);
 
 const MAX_GROWTH_BYTES: u64 = 256 << 20;
 /// The attackers share the processors of this machine with the node.
@@ -47,7 +47,7 @@ async fn connections_before_login_disturb_no_user() -> anyhow::Result<()> {
     table.put("k", "1", PutOptions::default()).await?;
 
     let undisturbed = async {
-        sleep(MEASURED).await;
+        sleep(MEASUREMENT_TIME).await;
         anyhow::Ok(())
     };
     let (before, ()) = p99_during(&table, undisturbed).await?;
@@ -82,7 +82,7 @@ async fn attack(cluster: &Cluster, newcomer: Options) -> anyhow::Result<u64> {
     let item = client.table("default").with_deadline(limit::timeout(Duration::from_secs(2))).get("k").await;
     ensure!(item.context("a new client has no access")?.is_some(), "a new client does not find the item");
 
-    let (end, mut ticks) = (Instant::now() + MEASURED, interval(Duration::from_millis(10)));
+    let (end, mut ticks) = (Instant::now() + MEASUREMENT_TIME, interval(Duration::from_millis(10)));
     let mut max_memory = cluster.memory_of(0)?;
     // Each connection sends a byte about once a second.
     for connections in busy.chunks(60).cycle() {

@@ -45,7 +45,7 @@ async fn the_worst_requests_stay_within_the_memory_limit() -> anyhow::Result<()>
     crowds::raise_limit(&scenario)?;
     let (mut target, mut failed) = (Target::start().await?, Vec::new());
     for attack in attacks::all().iter().filter(|attack| attack.is_selected()) {
-        let served = target.endure(attack).await;
+        let served = target.run_attack(attack).await;
         let peak = target.peak_mib()?;
         scenario.log(format_args!("{peak:5} MiB  {}", attack.name));
         if peak > LIMIT_MIB || served.is_err() {
@@ -161,7 +161,7 @@ impl Target {
     }
 
     /// Runs an attack. Another client is served while it begins, and while it holds all that it can.
-    async fn endure(&self, attack: &Attack) -> anyhow::Result<()> {
+    async fn run_attack(&self, attack: &Attack) -> anyhow::Result<()> {
         for node in self.cluster.running() {
             // Sets the peak to the current size.
             fs::write(self.process_file(node, "clear_refs")?, "5")?;

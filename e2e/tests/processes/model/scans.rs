@@ -14,7 +14,7 @@ use trilith_client::{Error, Operation, PutOptions, ScanOptions, Table};
 
 pub const TABLE: &str = "scanned";
 /// The number of keys that never change.
-const FIXED: u64 = 300;
+const FIXED_KEYS: u64 = 300;
 
 /// The table with its clients.
 pub struct ScannedTable {
@@ -31,7 +31,7 @@ impl ScannedTable {
         let client = cluster.client()?;
         let table = client.table(TABLE).with_deadline(TIMEOUT);
         let put = |number| Operation::put(fixed(number), "unchanged", PutOptions::default());
-        for result in table.batch((0..FIXED).map(put).collect()).await.results {
+        for result in table.batch((0..FIXED_KEYS).map(put).collect()).await.results {
             result?;
         }
         let deadline = Duration::from_secs(20);
@@ -97,7 +97,7 @@ async fn scan(table: Table, scans: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> any
             }
             options.cursor = page.cursor;
         }
-        let missing = (0..FIXED).map(fixed).find(|key| !found.contains(key));
+        let missing = (0..FIXED_KEYS).map(fixed).find(|key| !found.contains(key));
         ensure!(missing.is_none(), "{missing:?} was not returned, {} fixed keys were", found.len());
         scans.fetch_add(1, Ordering::AcqRel);
     }

@@ -40,21 +40,28 @@ pub async fn late_reads_get_all_replies(target: Target) -> anyhow::Result<String
 
 /// GETDEL deletes the values, so every reply must arrive, whatever their total size.
 pub async fn large_values_all_arrive(target: Target) -> anyhow::Result<String> {
-    const LARGE: usize = 6 << 20;
+    const LARGE_VALUE_BYTES: usize = 6 << 20;
     const KEYS: [&str; 4] = ["{l}a", "{l}b", "{l}c", "{l}d"];
     let mut connection = Connection::open(target.address).await?;
     for key in KEYS {
-        connection.command_bytes(&[b"SET".to_vec(), key.into(), vec![b'v'; LARGE]]).await?;
+        connection.command_bytes(&[b"SET".to_vec(), key.into(), vec![b'v'; LARGE_VALUE_BYTES]]).await?;
     }
     let take = |key: &str| encode(&[b"GETDEL".to_vec(), key.into()]);
     connection.send(&KEYS.map(take).concat()).await?;
     for key in KEYS {
         let (reply, _) = connection.reply().await?;
-        ensure!(reply.bytes().is_ok_and(|value| value.len() == LARGE), "GETDEL {key} returned another value");
+        ensure!(
+            reply.bytes().is_ok_and(|value| value.len() == LARGE_VALUE_BYTES),
+            "GETDEL {key} returned another value"
+        );
     }
     let left = connection.command(&[&["EXISTS"], &KEYS[..]].concat()).await?;
     ensure!(left == Reply::Integer(0), "{left} keys are left");
-    Ok(format!("{} values of {} MiB were read and deleted in one pipeline", KEYS.len(), LARGE >> 20))
+    Ok(format!(
+        "{} values of {} MiB were read and deleted in one pipeline",
+        KEYS.len(),
+        LARGE_VALUE_BYTES >> 20
+    ))
 }
 
 /// The server must either stop reading commands or close the connection. It must not buffer all

@@ -10,7 +10,7 @@ use e2e::network::loss::Loss;
 use e2e::{Cluster, Scenario};
 use tokio::time::{Instant, sleep_until};
 
-use crate::torture::plan::{Fault, Planned, Round};
+use crate::torture::plan::{Fault, PlannedFault, Round};
 
 /// How long after a disk fault a node may exit because of it.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ impl<'a> FaultInjector<'a> {
         self.start_all()?;
         let (start, mut losses) = (Instant::now(), Vec::new());
         let last = self.cluster.node_count() - 1;
-        for Planned { ends, fault, .. } in &round.faults {
+        for PlannedFault { ends, fault, .. } in &round.faults {
             let node = match fault {
                 Fault::DiskFull { .. } => last,
                 Fault::FaultyDisk { node, .. } => *node,

@@ -54,7 +54,7 @@ pub enum Fault {
 
 /// A fault with its start and end, relative to the start of its round.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     pub begins: Duration,
     pub ends: Duration,
     pub fault: Fault,
@@ -64,7 +64,7 @@ pub struct Planned {
 /// the guarantees do not cover more.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Round {
-    pub faults: Vec<Planned>,
+    pub faults: Vec<PlannedFault>,
     /// Whether the cluster can recover before the next round.
     pub allows_recovery: bool,
 }
@@ -139,7 +139,7 @@ impl Round {
             let begins = Duration::from_millis(random.random_range(0..2_000));
             // From less than an election timeout to much longer.
             let lasts = Duration::from_millis(200).mul_f64(40_f64.powf(random.random()));
-            Planned { begins, ends: begins + lasts, fault: kind.draw(random, nodes, &mut affected) }
+            PlannedFault { begins, ends: begins + lasts, fault: kind.draw(random, nodes, &mut affected) }
         });
         Self { faults: faults.collect(), allows_recovery: random.random_bool(0.7) }
     }
@@ -149,7 +149,7 @@ impl Round {
         let both = self
             .faults
             .iter()
-            .flat_map(|Planned { begins, ends, fault }| [(*begins, true, fault), (*ends, false, fault)]);
+            .flat_map(|PlannedFault { begins, ends, fault }| [(*begins, true, fault), (*ends, false, fault)]);
         let mut steps: Vec<_> = both.collect();
         steps.sort_by_key(|(at, ..)| *at);
         steps

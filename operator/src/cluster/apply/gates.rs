@@ -10,7 +10,7 @@ use kube::api::ListParams;
 use placement::NodeId;
 use units::counted;
 
-use super::{BlockedBy, Executor, StepResult, api_server, conflict, data_plane, unsafe_step};
+use super::{BlockCause, Executor, StepResult, api_server, conflict, data_plane, unsafe_step};
 use crate::cluster::objects::{labels, names};
 use crate::cluster::observe;
 use crate::cluster::observed::{Identity, Pod, Seat};
@@ -125,7 +125,7 @@ impl Executor<'_> {
 
     /// The address of a pod, if it is still the pod that was observed at this address. Kubernetes
     /// may reassign the address to another pod, even of another cluster.
-    pub(super) async fn current_address(&self, name: &str) -> Result<String, (BlockedBy, String)> {
+    pub(super) async fn current_address(&self, name: &str) -> Result<String, (BlockCause, String)> {
         let address = self.address(name)?;
         let seen = self.found.observed.pods.iter().find(|pod| pod.name == name);
         let now = self.pods().get_opt(name).await.map_err(api_server)?;
@@ -150,7 +150,7 @@ impl Executor<'_> {
     }
 
     /// The current state of a pod.
-    async fn current_pod(&self, name: &str) -> Result<Option<Pod>, (BlockedBy, String)> {
+    async fn current_pod(&self, name: &str) -> Result<Option<Pod>, (BlockCause, String)> {
         let pod = self.pods().get_opt(name).await.map_err(api_server)?;
         Ok(pod.and_then(|pod| observe::pod_of(&self.name(), &pod)))
     }

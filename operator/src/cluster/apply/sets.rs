@@ -7,7 +7,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use serde_json::json;
 
-use super::{BlockedBy, Executor, StepResult, api_server, conflict, object};
+use super::{BlockCause, Executor, StepResult, api_server, conflict, object};
 use crate::cluster::observe::set_of;
 use crate::cluster::observed::{Seat, Set};
 use crate::cluster::plan::Template;
@@ -19,7 +19,7 @@ impl Executor<'_> {
     pub async fn apply_stateful_sets(&self) -> Result<(), String> {
         for pool in self.plan.templates.keys() {
             match self.change_pool(pool, &TemplateNote::Unchanged).await {
-                Ok(()) | Err((BlockedBy::Conflict, _)) => {}
+                Ok(()) | Err((BlockCause::Conflict, _)) => {}
                 Err((_, why)) => return Err(why),
             }
         }
@@ -74,7 +74,7 @@ impl Executor<'_> {
             PoolSource { cluster, pool, cluster_id: self.found.cluster_id, has_zones, template, first, note };
         let Some(set) = stateful_sets::build(source, seat.ordinal, own, present.as_deref()) else {
             let why = format!("The last good template of pool {} no longer exists.", seat.pool);
-            return Err((BlockedBy::ApiServer, why));
+            return Err((BlockCause::ApiServer, why));
         };
         let applied = objects::apply_if_unmodified(&self.context.client, present.as_deref(), &set).await;
         if let Some(set) = applied.map_err(object)? {

@@ -25,7 +25,7 @@ pub const DISTRIBUTED_AT: &str = "kv.trilith.dev/distributed-at";
 
 /// What the nodes serve, and what users get.
 #[derive(Clone, PartialEq)]
-pub struct Served {
+pub struct ServedCertificates {
     pub data: Data,
     pub published_at: Option<Timestamp>,
     pub distributed_at: Option<Timestamp>,
@@ -43,7 +43,7 @@ pub enum Gate {
     Time(i64),
 }
 
-impl Served {
+impl ServedCertificates {
     pub fn read(secret: &Secret) -> Self {
         let time = |key: &str| secret.annotations().get(key).and_then(|at| at.parse().ok());
         Self {

@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
 use super::authority::{Authority, validity};
-use super::clients::{DISTRIBUTED_AT, Gate, PUBLISHED_AT, Served};
+use super::clients::{DISTRIBUTED_AT, Gate, PUBLISHED_AT, ServedCertificates};
 use super::hosts::hosts;
 use super::{
     AUTHORITIES, CERTIFICATE, PEERS_CHECKSUM, Purpose, READ_INTERVAL_SECONDS, bytes, data_of, empty_secret,
@@ -61,7 +61,7 @@ pub enum Step {
     /// Gives the nodes these certificates for each other.
     RollOut(Data),
     /// Gives the nodes this certificate for clients, and the users its CAs, if the gate is open.
-    Serve(Gate, Served),
+    Serve(Gate, ServedCertificates),
     /// Makes Kubernetes update the files of these pods now.
     UpdateFiles { pods: Vec<String>, checksum: String },
 }
@@ -168,10 +168,11 @@ fn plan_clients(inputs: &Inputs<'_>, declared: Option<Data>, plan: &mut Plan) {
     let &Inputs { cluster, secrets, now, .. } = inputs;
     let Ok(stored) = &secrets.clients else { return };
     let Some(stored) = stored else {
-        plan.steps.extend(declared.map(|declared| Step::Serve(Gate::Open, Served::settled(declared))));
+        plan.steps
+            .extend(declared.map(|declared| Step::Serve(Gate::Open, ServedCertificates::settled(declared))));
         return;
     };
-    let current = Served::read(stored);
+    let current = ServedCertificates::read(stored);
     if !has_owner(stored, cluster) {
         plan.steps.push(Step::Serve(Gate::Open, current));
         return;

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::*;
 use crate::cluster::annotations::{GOOD_INPUTS, GOOD_TEMPLATE, RETRIED_AT};
-use crate::cluster::observed::{Claim, Observed, Seat};
+use crate::cluster::observed::{Claim, ObservedCluster, Seat};
 use crate::dataplane::{ClusterView, DataPlane};
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::reconciler::reconcile_at;

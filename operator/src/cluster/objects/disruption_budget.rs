@@ -3,7 +3,7 @@
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::super::observed::{Identity, Observed};
+use super::super::observed::{Identity, ObservedCluster};
 use super::super::plan::Plan;
 use super::super::validate::ValidCluster;
 use super::{labels, owned_metadata};
@@ -16,7 +16,7 @@ pub fn is_wanted(cluster: &ValidCluster) -> bool {
 /// The budget of a cluster.
 pub fn disruption_budget(
     cluster: &ValidCluster,
-    observed: &Observed,
+    observed: &ObservedCluster,
     plan: &Plan,
 ) -> Option<PodDisruptionBudget> {
     is_wanted(cluster).then(|| PodDisruptionBudget {
@@ -33,7 +33,7 @@ pub fn disruption_budget(
 
 /// A pod that does not work must not prevent the drain of its machine. But a node that is not ready for lack
 /// of a majority may have the last replicas, and the operator may have failed with that majority.
-fn unhealthy_pod_eviction_policy(observed: &Observed) -> &'static str {
+fn unhealthy_pod_eviction_policy(observed: &ObservedCluster) -> &'static str {
     let responding = || observed.pods.iter().filter(|pod| pod.responds());
     let has_survivors = match observed.data.known() {
         Some(view) => view.nodes.values().any(|node| !node.alive) && responding().any(|pod| !pod.ready),
@@ -47,7 +47,7 @@ fn unhealthy_pod_eviction_policy(observed: &Observed) -> &'static str {
 /// How many pods must stay ready: all but one, if every group keeps its quorum without it.
 ///
 /// With `maxUnavailable`, Kubernetes would not count a `StatefulSet` whose pod is missing.
-pub fn min_available(observed: &Observed, plan: &Plan) -> usize {
+pub fn min_available(observed: &ObservedCluster, plan: &Plan) -> usize {
     let Some(view) = observed.data.known() else {
         return observed.sets.len().saturating_sub(usize::from(!observed.was_created()));
     };
@@ -69,7 +69,7 @@ mod tests {
     use crate::fixtures::node_view;
 
     /// Four pods, of which the last one runs no node.
-    fn observed(not_fault_tolerant: u64) -> Observed {
+    fn observed(not_fault_tolerant: u64) -> ObservedCluster {
         let pod = |seat: Seat| Pod {
             name: format!("kv-a-{}-0", seat.ordinal),
             ready: seat.ordinal < 3,
@@ -77,7 +77,7 @@ mod tests {
             ..Pod::default()
         };
         let nodes = (0..3).map(node_view).map(|node| (node.id, node)).collect();
-        Observed {
+        ObservedCluster {
             pods: Seat::of_pool("a", 4).map(pod).collect(),
             sets: Seat::of_pool("a", 4).map(|seat| (seat, Set { replicas: 1, ..Set::default() })).collect(),
             data: DataPlane::Known(Box::new(ClusterView {
@@ -85,7 +85,7 @@ mod tests {
                 not_fault_tolerant,
                 ..ClusterView::default()
             })),
-            ..Observed::default()
+            ..ObservedCluster::default()
         }
     }
 
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_node_that_has_lost_its_majority_is_not_evicted_for_being_unready() {
-        let mut observed = Observed { data: DataPlane::Unknown, ..observed(1) };
+        let mut observed = ObservedCluster { data: DataPlane::Unknown, ..observed(1) };
         assert_eq!(unhealthy_pod_eviction_policy(&observed), "AlwaysAllow", "no node works");
         observed.pods[3].identity = Identity::Node(placement::NodeId(uuid::Uuid::from_u128(1)));
         assert_eq!(unhealthy_pod_eviction_policy(&observed), "IfHealthyBudget");
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn nothing_is_evicted_while_an_existing_cluster_does_not_respond() {
-        let mut observed = Observed { data: DataPlane::Unknown, ..observed(0) };
+        let mut observed = ObservedCluster { data: DataPlane::Unknown, ..observed(0) };
         assert_eq!(min_available(&observed, &Plan::default()), 3, "there is no data yet");
         let node = Some(placement::NodeId(uuid::Uuid::from_u128(1)));
         observed.claims.push(Claim { node, ..Claim::default() });

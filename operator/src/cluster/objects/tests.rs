@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use serde_json::{Value, json};
 
-use super::super::observed::{Observed, Placement, Seat, Set};
+use super::super::observed::{ObservedCluster, Placement, Seat, Set};
 use super::super::plan::Plan;
 use super::super::validate::{ValidCluster, ValidPool, validate};
 use super::stateful_set::{StatefulSetParams, stateful_set};
@@ -132,7 +132,7 @@ fn the_rest() {
     snapshot!("claim", claim::claim(&all, pool(&all), 10, all.uid, 100 << 30, true));
     snapshot!("config_map", config_map::config_map(&all));
     let sets = Seat::of_pool("main", 3).map(|seat| (seat, Set::default())).collect();
-    let observed = Observed { sets, ..Observed::default() };
+    let observed = ObservedCluster { sets, ..ObservedCluster::default() };
     let budget = disruption_budget::disruption_budget(&small, &observed, &Plan::default());
     snapshot!("disruption_budget", budget.unwrap());
     snapshot!("service_account", service_account::service_account(&small).unwrap());
@@ -148,10 +148,13 @@ fn disabled_objects_are_not_built() {
     assert!(service_account::service_account(&everything()).is_none());
     let one =
         cluster_of(json!({ "pools": [{ "name": "a", "replicas": 1 }, { "name": "b", "replicas": 0 }] }));
-    assert!(disruption_budget::disruption_budget(&one, &Observed::default(), &Plan::default()).is_none());
+    assert!(
+        disruption_budget::disruption_budget(&one, &ObservedCluster::default(), &Plan::default()).is_none()
+    );
     let hibernated = cluster_of(json!({ "pools": [{ "name": "a" }], "hibernate": "Enabled" }));
     assert!(
-        disruption_budget::disruption_budget(&hibernated, &Observed::default(), &Plan::default()).is_none()
+        disruption_budget::disruption_budget(&hibernated, &ObservedCluster::default(), &Plan::default())
+            .is_none()
     );
 }
 

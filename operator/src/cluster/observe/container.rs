@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::objects::pod::CONTAINER;
-use crate::cluster::observed::{IMAGE_PULL_FAILED, Running};
+use crate::cluster::observed::{CurrentRun, IMAGE_PULL_FAILED};
 
 /// After this many restarts, a container that is not ready counts as crashing.
 const CRASH_LOOP_RESTARTS: i32 = 2;
@@ -18,7 +18,7 @@ const QUOTED_LOG_LINES: usize = 3;
 #[derive(Debug, Default)]
 pub struct Container {
     pub never_ran: bool,
-    pub running: Option<Running>,
+    pub running: Option<CurrentRun>,
     pub crashed_after: Option<i64>,
     pub problem: String,
 }
@@ -55,7 +55,7 @@ pub fn read(pod: &core::Pod, scheduled: Option<&core::PodCondition>) -> Containe
     let running = state.and_then(|state| state.running.as_ref());
     Container {
         never_ran,
-        running: running.map(|running| Running {
+        running: running.map(|running| CurrentRun {
             since: seconds(running.started_at.as_ref()),
             has_started: node.started != Some(false),
         }),

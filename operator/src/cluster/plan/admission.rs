@@ -12,7 +12,7 @@
 use crds::conditions::Reason;
 
 use crate::cluster::intent::{Intent, PoolIntent};
-use crate::cluster::observed::{MissingPod, NewPod, Observed, POD_CREATION_SECONDS, Seat};
+use crate::cluster::observed::{MissingPod, NewPod, ObservedCluster, POD_CREATION_SECONDS, Seat};
 
 use super::rolled_back::was_rolled_back;
 use super::{Gate, Plan, Problem, Step, Template};
@@ -21,7 +21,7 @@ use super::{Gate, Plan, Problem, Step, Template};
 const RETRY_SECONDS: i64 = 30;
 
 /// The pods whose admission a plan depends on.
-pub fn new_pods(intent: &Intent, observed: &Observed, plan: &Plan) -> Vec<NewPod> {
+pub fn new_pods(intent: &Intent, observed: &ObservedCluster, plan: &Plan) -> Vec<NewPod> {
     let mut pods = Vec::new();
     for pool in &intent.pools {
         let Some(missing) = observed.overdue_pod(&pool.name) else { continue };
@@ -43,7 +43,7 @@ pub fn new_pods(intent: &Intent, observed: &Observed, plan: &Plan) -> Vec<NewPod
 }
 
 /// Names a pod of a pool that its `StatefulSet` cannot create, with the message of the API server.
-pub(super) fn rejected_pod(intent: &Intent, observed: &Observed, pool: &str) -> Option<Problem> {
+pub(super) fn rejected_pod(intent: &Intent, observed: &ObservedCluster, pool: &str) -> Option<Problem> {
     let missing = observed.overdue_pod(pool)?;
     let why = observed.why_missing(&missing)?;
     // If the spec was changed in vain, its own rejection shows what is left to correct.
@@ -56,7 +56,7 @@ pub(super) fn rejected_pod(intent: &Intent, observed: &Observed, pool: &str) -> 
 /// steps that are already planned.
 pub(super) fn rejected_replacement(
     intent: &Intent,
-    observed: &Observed,
+    observed: &ObservedCluster,
     planned: &[Step],
     steps: &[Step],
 ) -> Option<Problem> {
@@ -72,7 +72,7 @@ pub(super) fn rejected_replacement(
 /// Whether a pool can get a node at this seat: with its template, or after this step with the declared one.
 pub(super) fn admit_node(
     intent: &Intent,
-    observed: &Observed,
+    observed: &ObservedCluster,
     pool: &PoolIntent,
     seat: &Seat,
 ) -> Result<Option<Step>, Problem> {
@@ -89,7 +89,7 @@ pub(super) fn admit_node(
 
 /// Gives missing pods the declared template, or else lets their `StatefulSet` retry. This does not wait for
 /// other operations, because they may wait for these pods.
-pub(super) fn recover_missing_pods(intent: &Intent, observed: &Observed) -> Vec<Step> {
+pub(super) fn recover_missing_pods(intent: &Intent, observed: &ObservedCluster) -> Vec<Step> {
     let steps = intent.pools.iter().filter_map(|pool| {
         let missing = observed.overdue_pod(&pool.name)?;
         if is_corrected(intent, observed, pool, &missing) {
@@ -105,7 +105,7 @@ pub(super) fn recover_missing_pods(intent: &Intent, observed: &Observed) -> Vec<
 
 /// The missing pod of a pool, if it shows that the template has failed: a node or its replacement cannot
 /// start with it, but could with the last good one.
-pub(super) fn failed_pod(intent: &Intent, observed: &Observed, pool: &str) -> Option<MissingPod> {
+pub(super) fn failed_pod(intent: &Intent, observed: &ObservedCluster, pool: &str) -> Option<MissingPod> {
     let (missing, template) = (observed.overdue_pod(pool)?, observed.templates.get(pool)?);
     // An Event may be about a cause that is gone, until the `StatefulSet` has tried again.
     let retries = missing.since..=observed.now - POD_CREATION_SECONDS;
@@ -122,13 +122,13 @@ pub(super) fn failed_pod(intent: &Intent, observed: &Observed, pool: &str) -> Op
 }
 
 /// Whether a pod of the pool is missing that the cluster is expected to get soon, or that it needs for a node.
-pub(super) fn awaits_pod(intent: &Intent, observed: &Observed, pool: &str) -> bool {
+pub(super) fn awaits_pod(intent: &Intent, observed: &ObservedCluster, pool: &str) -> bool {
     observed.missing_pod(pool).is_some()
         && (observed.overdue_pod(pool).is_none() || lacks_pod_of_node(intent, observed, pool))
 }
 
 /// Whether a node of the pool has no pod. While the cluster does not respond, any pod may be that of a node.
-fn lacks_pod_of_node(intent: &Intent, observed: &Observed, pool: &str) -> bool {
+fn lacks_pod_of_node(intent: &Intent, observed: &ObservedCluster, pool: &str) -> bool {
     let view = observed.data.known();
     observed
         .empty_seats(pool)
@@ -137,7 +137,12 @@ fn lacks_pod_of_node(intent: &Intent, observed: &Observed, pool: &str) -> bool {
 
 /// Whether the declared template should replace that of a missing pod. If it is rejected, it only replaces
 /// a template that is rejected too and was never good.
-fn is_corrected(intent: &Intent, observed: &Observed, pool: &PoolIntent, missing: &MissingPod) -> bool {
+fn is_corrected(
+    intent: &Intent,
+    observed: &ObservedCluster,
+    pool: &PoolIntent,
+    missing: &MissingPod,
+) -> bool {
     let is_rejected = |inputs: &str| observed.rejection(&missing.seat, inputs).is_some();
     let good = observed.good_inputs(&pool.name);
     let is_useless = is_rejected(&missing.inputs) && good != Some(&missing.inputs);
@@ -145,7 +150,7 @@ fn is_corrected(intent: &Intent, observed: &Observed, pool: &PoolIntent, missing
 }
 
 /// Whether the spec has a change for the pool that may be tried.
-fn may_switch(intent: &Intent, observed: &Observed, pool: &PoolIntent) -> bool {
+fn may_switch(intent: &Intent, observed: &ObservedCluster, pool: &PoolIntent) -> bool {
     observed.templates.get(&pool.name).is_some_and(|template| template.inputs != pool.inputs)
         && !intent.update.paused
         && !was_rolled_back(intent, observed, &pool.name)
@@ -162,7 +167,7 @@ fn cannot_be_created(intent: &Intent, seat: &Seat, why: &str) -> Problem {
 
 /// The seat of the pod that a step deletes in order to get a new one. None also if the pod need not return:
 /// the step is forced, or the cluster does not exist yet.
-fn replaced_seat(observed: &Observed, step: &Step) -> Option<Seat> {
+fn replaced_seat(observed: &ObservedCluster, step: &Step) -> Option<Seat> {
     let (Step::RestartPod { pod, gate, .. } | Step::FencePod { pod, gate, .. }) = step else {
         return None;
     };
@@ -171,7 +176,7 @@ fn replaced_seat(observed: &Observed, step: &Step) -> Option<Seat> {
 }
 
 /// The pod that is created at a seat after these steps. None: there is no template for it.
-fn pod_after(intent: &Intent, observed: &Observed, steps: &[Step], seat: Seat) -> Option<NewPod> {
+fn pod_after(intent: &Intent, observed: &ObservedCluster, steps: &[Step], seat: Seat) -> Option<NewPod> {
     let changed = steps.iter().rev().find_map(|step| match step {
         Step::SwitchTemplate { pool, to } | Step::RollBackTemplate { pool, back_to: to, .. } => {
             (*pool == seat.pool).then_some(to)

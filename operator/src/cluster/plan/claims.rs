@@ -8,7 +8,7 @@ use crds::ByteQuantity;
 use crds::conditions::Reason;
 
 use crate::cluster::intent::{Intent, PoolIntent};
-use crate::cluster::observed::{Claim, Identity, Observed, Volume};
+use crate::cluster::observed::{Claim, Identity, ObservedCluster, Volume};
 
 use super::{Problem, Step};
 
@@ -27,7 +27,7 @@ const SIZE_UNIT: u64 = 1 << 30;
 const DISK_CHECK_SECONDS: u64 = 30;
 
 /// The size of a pool's claims. It is raised if a volume is full, and stays so.
-pub fn claim_size(pool: &PoolIntent, observed: &Observed) -> u64 {
+pub fn claim_size(pool: &PoolIntent, observed: &ObservedCluster) -> u64 {
     let Some(max) = pool.max_storage else { return pool.storage };
     let in_pool = |claim: &&Claim| {
         claim.seat.pool == pool.name && observed.sets.contains_key(&claim.seat) && !claim.deleting
@@ -43,7 +43,7 @@ pub fn claim_size(pool: &PoolIntent, observed: &Observed) -> u64 {
 }
 
 /// Whether the volume of a claim is too small for its node.
-fn is_full(observed: &Observed, claim: &Claim) -> bool {
+fn is_full(observed: &ObservedCluster, claim: &Claim) -> bool {
     let pod = observed.pod(&claim.seat);
     let node = pod.and_then(|pod| observed.data.known()?.node_named(&pod.name));
     node.is_some_and(|node| {
@@ -61,7 +61,11 @@ pub(super) fn next_check(intent: &Intent) -> Option<u64> {
 }
 
 /// Labels claims with their nodes, and expands claims that are too small. Claims never shrink.
-pub(super) fn update_claims(intent: &Intent, observed: &Observed, problems: &mut Vec<Problem>) -> Vec<Step> {
+pub(super) fn update_claims(
+    intent: &Intent,
+    observed: &ObservedCluster,
+    problems: &mut Vec<Problem>,
+) -> Vec<Step> {
     let mut steps: Vec<Step> =
         intent.pools.iter().flat_map(|pool| correct_storage_class(intent, observed, pool)).collect();
     for claim in observed.claims.iter().filter(|claim| !claim.deleting) {
@@ -105,7 +109,7 @@ pub(super) fn update_claims(intent: &Intent, observed: &Observed, problems: &mut
 /// Creates the claims of a pool again if the declared storage class was corrected before there were
 /// any volumes, and none is being restored. The class is immutable in claims and in the `StatefulSets`,
 /// which would create the old claims again, so they are deleted first.
-fn correct_storage_class(intent: &Intent, observed: &Observed, pool: &PoolIntent) -> Vec<Step> {
+fn correct_storage_class(intent: &Intent, observed: &ObservedCluster, pool: &PoolIntent) -> Vec<Step> {
     let claims = observed.claims.iter().filter(|claim| claim.seat.pool == pool.name && !claim.deleting);
     let claims: Vec<&Claim> = claims.collect();
     let is_wrong = |claim: &Claim| match &pool.storage_class {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Claim, Identity, Observed, Placement, Pod, Seat};
+use crate::cluster::observed::{Claim, Identity, ObservedCluster, Placement, Pod, Seat};
 use crate::dataplane::DataPlane;
 
 use super::{Decision, Problem, Step};
@@ -21,7 +21,7 @@ const ELECTION_SECONDS: i64 = 60;
 
 /// Starts missing pods until the data plane responds, and then waits until the meta group has all
 /// its voters.
-pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
+pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
     if let Some(problem) = find_foreign_data(observed) {
         return Decision::Block(problem);
     }
@@ -37,7 +37,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
 /// Creates what a seat lacks for its pod. Without the spec of its pool, only an existing `StatefulSet` can start.
 pub(super) fn start_node(
     intent: &Intent,
-    observed: &Observed,
+    observed: &ObservedCluster,
     seat: &Seat,
     placement: Option<&Placement>,
 ) -> Vec<Step> {
@@ -72,12 +72,12 @@ fn initial_seats(intent: &Intent) -> BTreeSet<Seat> {
 }
 
 /// The seat on which the cluster is created.
-fn first_seat(intent: &Intent, observed: &Observed) -> Option<Seat> {
+fn first_seat(intent: &Intent, observed: &ObservedCluster) -> Option<Seat> {
     let marked = observed.claims.iter().find(|claim| claim.first);
     marked.map(|claim| claim.seat.clone()).or_else(|| initial_seats(intent).pop_first())
 }
 
-fn find_foreign_data(observed: &Observed) -> Option<Problem> {
+fn find_foreign_data(observed: &ObservedCluster) -> Option<Problem> {
     observed.pods.iter().find_map(|pod| match pod.identity {
         Identity::OtherCluster(cluster) => Some(Problem {
             reason: Reason::Blocked,
@@ -92,7 +92,7 @@ fn find_foreign_data(observed: &Observed) -> Option<Problem> {
 
 /// Creates a cluster that never existed: claims, pods, then one `init`. The spec may still change
 /// in any way, because there is no data to lose.
-fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
+fn bootstrap(intent: &Intent, observed: &ObservedCluster) -> Decision {
     let Some(first) = first_seat(intent, observed) else { return Decision::Nothing };
     let seats = initial_seats(intent);
     let marked = observed.claims.iter().find(|claim| claim.first);
@@ -157,7 +157,7 @@ fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
 
 /// The cluster exists, but the meta group does not respond. Every claim with data gets its pod, and
 /// nothing else changes.
-fn restart_nodes(intent: &Intent, observed: &Observed) -> Decision {
+fn restart_nodes(intent: &Intent, observed: &ObservedCluster) -> Decision {
     if let Some(problem) = find_lost_volumes(intent, observed) {
         return Decision::Block(problem);
     }
@@ -203,7 +203,7 @@ fn restart_nodes(intent: &Intent, observed: &Observed) -> Decision {
 /// The problem if too few volumes are left for the cluster to start. Pods with new, empty volumes do
 /// not count, and neither do the claims of removed nodes. A node that gave its name to a new one, and is
 /// listed as `NAME~ID`, is not counted beside it.
-fn find_lost_volumes(intent: &Intent, observed: &Observed) -> Option<Problem> {
+fn find_lost_volumes(intent: &Intent, observed: &ObservedCluster) -> Option<Problem> {
     let mut members = observed.recorded.members.clone();
     members.retain(|_, name| !name.contains('~'));
     let lost: Vec<&str> =
@@ -239,7 +239,7 @@ fn find_lost_volumes(intent: &Intent, observed: &Observed) -> Option<Problem> {
 
 /// A hint for claims with data of a pool that is not declared and has no `StatefulSet`: the
 /// operator has no template for its pods.
-fn undeclared_pool_hint(intent: &Intent, observed: &Observed) -> String {
+fn undeclared_pool_hint(intent: &Intent, observed: &ObservedCluster) -> String {
     let unknown = |pool: &str| intent.pool(pool).is_none() && !observed.templates.contains_key(pool);
     let claim = observed.claims.iter().find(|claim| claim.member().is_some() && unknown(&claim.seat.pool));
     claim.map_or_else(String::new, |claim| {
@@ -251,7 +251,7 @@ fn undeclared_pool_hint(intent: &Intent, observed: &Observed) -> String {
 }
 
 /// The meta group responds. Waits until it has all its voters.
-fn await_first_nodes(intent: &Intent, observed: &Observed) -> Decision {
+fn await_first_nodes(intent: &Intent, observed: &ObservedCluster) -> Decision {
     let Some(view) = observed.data.known() else { return Decision::Nothing };
     // Only while the first nodes join. Later, a missing voter is replaced like any node.
     let young = view.tables.is_empty() && view.nodes.values().all(|node| !node.is_leaving());
@@ -269,7 +269,7 @@ fn await_first_nodes(intent: &Intent, observed: &Observed) -> Decision {
 
 /// The seats that may have the data of a node. A removed node leaves its label on a claim that is kept, and a
 /// node that has just joined has none yet.
-fn seats_with_data(intent: &Intent, observed: &Observed) -> BTreeSet<Seat> {
+fn seats_with_data(intent: &Intent, observed: &ObservedCluster) -> BTreeSet<Seat> {
     let members = &observed.recorded.members;
     let is_needed = |claim: &&Claim| {
         members.is_empty() && !claim.deleting && (claim.node.is_none() || claim.member().is_some())

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::Observed;
+use crate::cluster::observed::ObservedCluster;
 use crate::cluster::validate::BACKUP_NAME;
 
 use super::{Restore, Step, restore_state, security};
 
-pub(super) fn declare(intent: &Intent, observed: &Observed) -> Option<Step> {
+pub(super) fn declare(intent: &Intent, observed: &ObservedCluster) -> Option<Step> {
     let view = observed.data.known()?;
     let declared = view.settings.iter().filter(|(_, setting)| setting.declared_in == intent.declared_in);
     let declared: BTreeMap<_, _> = declared.map(|(name, setting)| (name, &setting.value)).collect();

@@ -2,13 +2,13 @@
 //! the data is gone. Otherwise there is no finalizer, and Kubernetes deletes the owned objects.
 
 use crate::cluster::objects::names;
-use crate::cluster::observed::Observed;
+use crate::cluster::observed::ObservedCluster;
 
 use super::Step;
 
 /// The next steps of the deletion. The data plane is not asked, because an unreachable cluster must
 /// be deletable too.
-pub(super) fn steps(cluster: &str, observed: &Observed, delete_claims: bool) -> Vec<Step> {
+pub(super) fn steps(cluster: &str, observed: &ObservedCluster, delete_claims: bool) -> Vec<Step> {
     if !delete_claims {
         return vec![Step::ConfirmDeletion];
     }

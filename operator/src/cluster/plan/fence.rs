@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Observed, Pod, PoolTemplate};
+use crate::cluster::observed::{ObservedCluster, Pod, PoolTemplate};
 
 use super::{Decision, Gate, Problem, Step, roll};
 
 /// Restarts the pods whose state differs from the request, one at a time unless it is forced.
-pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
+pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
     let mut steps = Vec::new();
     let mut messages = Vec::new();
     // The nodes of each pool that are fenced after these steps.
@@ -72,7 +72,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
 }
 
 /// Whether a pod runs as requested, and will do so after it was recreated.
-fn is_done(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
+fn is_done(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
     let is_listed =
         observed.templates.get(&pod.seat.pool).is_some_and(|template| template.fenced.contains(&pod.name));
     let wanted = intent.fence.includes(&pod.name);
@@ -80,7 +80,7 @@ fn is_done(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
 }
 
 /// The check before a pod is restarted. Otherwise, why it must not stop.
-fn gate(intent: &Intent, observed: &Observed, pod: &Pod) -> Result<Gate, String> {
+fn gate(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Result<Gate, String> {
     if pod.fenced {
         return Ok(Gate::Fenced);
     }
@@ -110,7 +110,7 @@ fn gate(intent: &Intent, observed: &Observed, pod: &Pod) -> Result<Gate, String>
 }
 
 /// A message about names in the annotation that belong to no node.
-fn unknown_names(intent: &Intent, observed: &Observed) -> Option<String> {
+fn unknown_names(intent: &Intent, observed: &ObservedCluster) -> Option<String> {
     let exists = |name: &String| {
         observed.pods.iter().any(|pod| pod.name == *name)
             || observed.sets.keys().any(|seat| intent.pod_name(seat) == *name)

@@ -20,7 +20,7 @@ mod roster;
 mod spread;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::Observed;
+use crate::cluster::observed::ObservedCluster;
 
 use super::create::start_node;
 use super::{Operation, Problem, Step};
@@ -44,7 +44,7 @@ pub(super) struct Changes {
 }
 
 /// Plans the next step of each node. Without a view of the data plane there is none.
-pub(super) fn plan(intent: &Intent, observed: &Observed) -> Changes {
+pub(super) fn plan(intent: &Intent, observed: &ObservedCluster) -> Changes {
     let mut changes = Changes::default();
     let Some(view) = observed.data.known() else { return changes };
     let roster = Roster::new(intent, observed, view);
@@ -59,7 +59,7 @@ pub(super) fn plan(intent: &Intent, observed: &Observed) -> Changes {
 
 /// Takes the pods of dead nodes out of the Service. Kubernetes needs about a minute to notice a lost machine.
 /// A kubelet that still runs overrules this.
-pub(super) fn mark_dead_pods(observed: &Observed) -> Vec<Step> {
+pub(super) fn mark_dead_pods(observed: &ObservedCluster) -> Vec<Step> {
     let Some(view) = observed.data.known() else { return Vec::new() };
     // If most nodes are silent although the meta group works, they are probably only slow. The others must not
     // get all their clients.

@@ -4,11 +4,11 @@
 //! reachable, because a node with an older release could not rejoin afterwards.
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::Observed;
+use crate::cluster::observed::ObservedCluster;
 
 use super::Step;
 
-pub(super) fn raise(intent: &Intent, observed: &Observed) -> Option<Step> {
+pub(super) fn raise(intent: &Intent, observed: &ObservedCluster) -> Option<Step> {
     let view = observed.data.known().filter(|_| intent.raises_version)?;
     if view.nodes.values().any(|node| !node.alive) {
         return None;

@@ -6,13 +6,13 @@ use crds::cluster::RebalanceMode;
 
 use super::moves::{is_for_balance, max_moves, required_moves, start_moves};
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::Observed;
+use crate::cluster::observed::ObservedCluster;
 use crate::dataplane::{ClusterView, ProposedMove};
 
 use super::{Decision, Step};
 
 /// Starts the proposed moves.
-pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
+pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
     let Some(view) = observed.data.known() else { return Decision::Nothing };
     let mode = intent.rebalance.mode;
     if mode == RebalanceMode::Disabled && !is_merging_partitions(view) {

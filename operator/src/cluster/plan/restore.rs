@@ -18,7 +18,7 @@ use proto::v1::{BackupJob, BackupSource, JobStatus, RestoreClusterRequest, backu
 
 use super::{OPERATION_REQUEUE_SECONDS, PROBLEM_REQUEUE_SECONDS, Step};
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Observed, Predecessor};
+use crate::cluster::observed::{ObservedCluster, Predecessor};
 use crate::cluster::validate::{BACKUP_NAME, BACKUP_STORE, RestoreSources};
 use crate::dataplane::ClusterView;
 
@@ -45,7 +45,7 @@ pub enum Restore<'a> {
 }
 
 /// The state of the restore. None: the spec has no store.
-pub fn restore_state<'a>(declared: &Intent, observed: &'a Observed) -> Option<Restore<'a>> {
+pub fn restore_state<'a>(declared: &Intent, observed: &'a ObservedCluster) -> Option<Restore<'a>> {
     let sources = declared.restore.as_ref()?;
     if observed.recorded.restore_hash.as_ref() == Some(&sources.hash) {
         return Some(Restore::Recorded);
@@ -66,14 +66,14 @@ pub fn restore_state<'a>(declared: &Intent, observed: &'a Observed) -> Option<Re
 }
 
 /// Starts the restore, once no backup can save a part of it.
-pub(super) fn start(declared: &Intent, observed: &Observed) -> Option<Step> {
+pub(super) fn start(declared: &Intent, observed: &ObservedCluster) -> Option<Step> {
     let Restore::Due(request) = restore_state(declared, observed)? else { return None };
     let name = observed.data.known()?.settings.get(BACKUP_NAME);
     name.is_none_or(|name| name.declared_in.is_empty()).then(|| Step::Restore(Box::new(request)))
 }
 
 /// The seconds until the progress is read again. No object changes with it.
-pub(super) fn next_step_in(declared: &Intent, observed: &Observed) -> Option<u64> {
+pub(super) fn next_step_in(declared: &Intent, observed: &ObservedCluster) -> Option<u64> {
     match restore_state(declared, observed)? {
         Restore::Recorded => None,
         Restore::Blocked(_) => Some(PROBLEM_REQUEUE_SECONDS),
@@ -82,7 +82,7 @@ pub(super) fn next_step_in(declared: &Intent, observed: &Observed) -> Option<u64
 }
 
 /// Implements the table at the head of this module.
-fn decide(sources: &RestoreSources, view: &ClusterView, observed: &Observed) -> Restore<'static> {
+fn decide(sources: &RestoreSources, view: &ClusterView, observed: &ObservedCluster) -> Restore<'static> {
     let has_own_tables = !view.tables.is_empty() && last_restore(view).is_none();
     let choice = sources.choice.as_ref().filter(|choice| choice.request.is_none() || !has_own_tables);
     let is_confirmed = choice.is_some_and(|choice| choice.cluster == Some(view.cluster));

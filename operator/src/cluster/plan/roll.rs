@@ -13,7 +13,7 @@
 use crds::cluster::RebalanceMode;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Observed, Pod, PoolTemplate, RestartRequests};
+use crate::cluster::observed::{Identity, ObservedCluster, Pod, PoolTemplate, RestartRequests};
 use crate::dataplane::{ClusterView, NodeView};
 
 use super::rolled_back::{rolled_back_problem, was_rolled_back};
@@ -28,7 +28,7 @@ const MIN_TRIAL_SECONDS: i64 = 10;
 const URGENT_ROLLBACK_SECONDS: i64 = 60;
 
 /// Restarts the next pod.
-pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
+pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
     let Some(view) = observed.data.known() else { return Decision::Nothing };
     if !roll_back(intent, observed).is_empty() {
         return Decision::Act(Vec::new());
@@ -107,7 +107,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
 }
 
 /// The restarts that wait for a maintenance window, and when it opens.
-pub(super) fn postponed(intent: &Intent, observed: &Observed) -> Option<String> {
+pub(super) fn postponed(intent: &Intent, observed: &ObservedCluster) -> Option<String> {
     let next = intent.update.windows.next_opening(observed.now)?;
     let count = due_pods(intent, observed).filter(|pod| pod.ready).count();
     let waits = count > 0 && !intent.update.paused && rolled_back_problem(intent, observed).is_none();
@@ -116,13 +116,13 @@ pub(super) fn postponed(intent: &Intent, observed: &Observed) -> Option<String> 
 }
 
 /// The pods that have to restart, for a changed spec or on request.
-fn due_pods<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
+fn due_pods<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
     let requested = updated(intent, observed).filter(move |pod| is_restart_requested(intent, observed, pod));
     outdated(intent, observed).chain(requested)
 }
 
 /// Whether a restart was requested since the pod was created.
-fn is_restart_requested(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
+fn is_restart_requested(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
     let is_new = |request: Option<&String>, last: Option<&String>| request.is_some() && request != last;
     let RestartRequests { cluster, kubectl } = &pod.restarts;
     let by_kubectl = observed.sets.get(&pod.seat).and_then(|set| set.restarted_at.as_ref());
@@ -132,7 +132,7 @@ fn is_restart_requested(intent: &Intent, observed: &Observed, pod: &Pod) -> bool
 /// All pods match the spec. If a template still differs, the next new pod would not match. This
 /// happens if the last pod of a rolled back change became ready after all, or if the change was
 /// reverted in the spec.
-fn apply_declared_templates(intent: &Intent, observed: &Observed) -> Decision {
+fn apply_declared_templates(intent: &Intent, observed: &ObservedCluster) -> Decision {
     let mut steps = Vec::new();
     for pool in &intent.pools {
         let Some(template) =
@@ -152,7 +152,7 @@ fn apply_declared_templates(intent: &Intent, observed: &Observed) -> Decision {
 /// Restarts pods that never ran or crash again and again, if another template may help: that of a
 /// changed spec, or the last good one after a rollback. This needs no majority, and it is the only
 /// way out if a mistake or too little memory stops all nodes.
-pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decision {
+pub(super) fn restart_stuck_pods(intent: &Intent, observed: &ObservedCluster) -> Decision {
     if intent.update.paused {
         return Decision::Nothing;
     }
@@ -194,7 +194,7 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
 
 /// Restarts the outdated pods of a cluster that does not exist yet. They may take the room of a missing one
 /// in a quota.
-pub(super) fn restart_unused_pods(intent: &Intent, observed: &Observed) -> Vec<Step> {
+pub(super) fn restart_unused_pods(intent: &Intent, observed: &ObservedCluster) -> Vec<Step> {
     let unused = |pod: &&Pod| pod.can_join() && !intent.update.paused;
     let mut steps = Vec::new();
     for pod in outdated(intent, observed).filter(unused) {
@@ -218,7 +218,7 @@ pub(super) fn stuck_gate(pod: &Pod) -> Gate {
 
 /// Why a stuck pod does not get the changed template yet: another pod of its pool is being replaced,
 /// or has the template, but neither works nor has run longer than this one before its last crash.
-fn unproven_change(intent: &Intent, observed: &Observed, stuck: &Pod) -> Option<String> {
+fn unproven_change(intent: &Intent, observed: &ObservedCluster, stuck: &Pod) -> Option<String> {
     let pool = &stuck.seat.pool;
     // A pod without a machine says nothing about its template.
     let can_run =
@@ -247,7 +247,7 @@ pub(super) fn can_retry_pull(intent: &Intent, pod: &Pod) -> bool {
 }
 
 /// The pods that still have the template of a change that was rolled back.
-fn rolled_back_pods<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
+fn rolled_back_pods<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
     uncorrected(intent, observed).filter(move |pod| {
         let template = observed.templates.get(&pod.seat.pool);
         !pod.ready
@@ -263,14 +263,14 @@ fn rolled_back_pods<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iter
 
 /// Whether the program of the last good template can read the data: the cluster version was not
 /// raised since.
-fn reads_data(observed: &Observed, template: &PoolTemplate) -> bool {
+fn reads_data(observed: &ObservedCluster, template: &PoolTemplate) -> bool {
     template.good_cluster_version == observed.cluster_version()
 }
 
 /// Keeps the targets of rollbacks up to date. The template of a pool is good once all its pods are
 /// ready; absent pods are ignored. It is no longer good if pods crash with it and the cluster has no
 /// majority: a change that may help must not be rolled back then.
-pub(super) fn update_good_templates(intent: &Intent, observed: &Observed) -> Vec<Step> {
+pub(super) fn update_good_templates(intent: &Intent, observed: &ObservedCluster) -> Vec<Step> {
     let absent = |pod: &Pod| observed.data.known().is_some_and(|view| is_absent(intent, observed, view, pod));
     let Some(cluster_version) = observed.cluster_version() else { return Vec::new() };
     let steps = observed.templates.iter().filter_map(|(pool, template)| {
@@ -295,14 +295,14 @@ pub(super) fn update_good_templates(intent: &Intent, observed: &Observed) -> Vec
     steps.collect()
 }
 
-fn outdated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
+fn outdated<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
     observed.pods.iter().filter(|pod| {
         observed.sets.contains_key(&pod.seat)
             && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs != pod.inputs)
     })
 }
 
-fn updated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
+fn updated<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
     observed.pods.iter().filter(|pod| {
         observed.sets.contains_key(&pod.seat)
             && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
@@ -310,19 +310,19 @@ fn updated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item
 }
 
 /// The pods for which the spec has no other template, or only one that would be rejected.
-fn uncorrected<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
+fn uncorrected<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
     let rejected = outdated(intent, observed).filter(|pod| is_correction_rejected(intent, observed, pod));
     updated(intent, observed).chain(rejected)
 }
 
 /// Whether a dry run has rejected this pod with the declared template.
-fn is_correction_rejected(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
+fn is_correction_rejected(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
     intent.pool(&pod.seat.pool).is_some_and(|pool| observed.rejection(&pod.seat, &pool.inputs).is_some())
 }
 
 /// Restores the last good template if a changed pod has failed or is rejected. This does not wait for
 /// other operations, because any pod that is recreated in the meantime would be broken too.
-pub(super) fn roll_back(intent: &Intent, observed: &Observed) -> Vec<Step> {
+pub(super) fn roll_back(intent: &Intent, observed: &ObservedCluster) -> Vec<Step> {
     let pools = observed.templates.iter().filter(|(_, template)| reads_data(observed, template));
     pools
         .filter_map(|(pool, template)| {
@@ -340,7 +340,7 @@ pub(super) fn roll_back(intent: &Intent, observed: &Observed) -> Vec<Step> {
 }
 
 /// Whether a changed pod did not become ready in time.
-fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
+fn has_failed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
     let (now, timeout) = (observed.now, intent.update.timeout);
     let view = observed.data.known();
     let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
@@ -387,7 +387,7 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
 
 /// Waits for the last restarted pod to become ready, until its timeout. A pod that has failed or was evicted
 /// is no part of an update.
-fn wait_for_last_pod(intent: &Intent, observed: &Observed, view: &ClusterView) -> Option<String> {
+fn wait_for_last_pod(intent: &Intent, observed: &ObservedCluster, view: &ClusterView) -> Option<String> {
     let pending = updated(intent, observed).find(|pod| {
         let good = observed.good_inputs(&pod.seat.pool);
         let was_restarted = good != Some(&pod.inputs) || pod.restarts != RestartRequests::default();
@@ -402,7 +402,7 @@ fn wait_for_last_pod(intent: &Intent, observed: &Observed, view: &ClusterView) -
 }
 
 /// Whether a pod is not waited for: it runs no node of the cluster, and is not about to.
-fn is_absent(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) -> bool {
+fn is_absent(intent: &Intent, observed: &ObservedCluster, view: &ClusterView, pod: &Pod) -> bool {
     let is_idle = pod.is_overdue(observed.now, intent.update.timeout)
         || pod.is_unschedulable()
         || observed.is_on_lost_machine(pod)
@@ -411,7 +411,7 @@ fn is_absent(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod
 }
 
 /// Why the update has to wait for changed pods. None: all are ready.
-fn wait_for_changed_pods(intent: &Intent, observed: &Observed, view: &ClusterView) -> Option<String> {
+fn wait_for_changed_pods(intent: &Intent, observed: &ObservedCluster, view: &ClusterView) -> Option<String> {
     let awaited =
         |pod: &&Pod| observed.sets.contains_key(&pod.seat) && !is_absent(intent, observed, view, pod);
     let terminating = observed.pods.iter().filter(awaited).find(|pod| pod.deleting);
@@ -429,7 +429,7 @@ fn wait_for_changed_pods(intent: &Intent, observed: &Observed, view: &ClusterVie
 
 /// A restarted node has no leaders. It gets some back before the next pod restarts. Otherwise the
 /// last nodes would end up with all leaders.
-fn restore_leaders(intent: &Intent, observed: &Observed, view: &ClusterView) -> Option<Vec<Step>> {
+fn restore_leaders(intent: &Intent, observed: &ObservedCluster, view: &ClusterView) -> Option<Vec<Step>> {
     if intent.rebalance.mode == RebalanceMode::Disabled || !view.moves.is_empty() {
         return None;
     }
@@ -449,7 +449,7 @@ fn restore_leaders(intent: &Intent, observed: &Observed, view: &ClusterView) -> 
 /// The sort key of the restart order.
 fn restart_order<'a>(
     intent: &Intent,
-    observed: &'a Observed,
+    observed: &'a ObservedCluster,
     view: &ClusterView,
     pod: &'a Pod,
 ) -> (bool, bool, bool, &'a str, u64, &'a crate::cluster::observed::Seat) {
@@ -462,7 +462,12 @@ fn restart_order<'a>(
 }
 
 /// Why no other pod may restart now.
-fn unhealthy_peer(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) -> Option<String> {
+fn unhealthy_peer(
+    intent: &Intent,
+    observed: &ObservedCluster,
+    view: &ClusterView,
+    pod: &Pod,
+) -> Option<String> {
     let unreachable = view.nodes.values().find(|node| !node.alive && node.name != pod.name);
     if let Some(node) = unreachable {
         return Some(format!("{} is unreachable", node.name));
@@ -474,7 +479,7 @@ fn unhealthy_peer(intent: &Intent, observed: &Observed, view: &ClusterView, pod:
 }
 
 /// The steps to restart a pod. None if the identity of the pod is unknown.
-fn restart(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) -> Option<Vec<Step>> {
+fn restart(intent: &Intent, observed: &ObservedCluster, view: &ClusterView, pod: &Pod) -> Option<Vec<Step>> {
     let gate = restart_gate(intent, observed, view, pod)?;
     Some(transfer_leaders(view, pod).into_iter().chain([restart_step(pod, gate)]).collect())
 }
@@ -482,7 +487,7 @@ fn restart(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) 
 /// The check before a pod is restarted. None if the identity of the pod is unknown.
 pub(super) fn restart_gate(
     intent: &Intent,
-    observed: &Observed,
+    observed: &ObservedCluster,
     view: &ClusterView,
     pod: &Pod,
 ) -> Option<Gate> {
@@ -505,7 +510,7 @@ pub(super) fn transfer_leaders(view: &ClusterView, pod: &Pod) -> Option<Step> {
 }
 
 /// Switches the pool of a pod to the declared template, if needed.
-fn switch(intent: &Intent, observed: &Observed, pod: &Pod) -> Option<Step> {
+fn switch(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Option<Step> {
     let pool = intent.pool(&pod.seat.pool)?;
     let template = observed.templates.get(&pool.name)?;
     (template.inputs != pool.inputs

@@ -4,7 +4,7 @@
 use crds::cluster::SecurityMode;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::Observed;
+use crate::cluster::observed::ObservedCluster;
 use crate::dataplane::ClusterView;
 
 /// The name of the setting.
@@ -59,7 +59,7 @@ fn next_mode(declared: SecurityMode, view: &ClusterView, now: i64) -> SecurityMo
 
 /// The seconds until the next step towards the declared mode. Nothing reports that nodes are ready for
 /// it.
-pub(super) fn next_step_in(intent: &Intent, observed: &Observed) -> Option<u64> {
+pub(super) fn next_step_in(intent: &Intent, observed: &ObservedCluster) -> Option<u64> {
     let view = observed.data.known()?;
     (current_mode(view) != intent.security).then_some(CHANGE_SECONDS.unsigned_abs())
 }

@@ -8,14 +8,14 @@ use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
 use placement::NodeId;
 
 use super::Facts;
-use crate::cluster::observed::Observed;
+use crate::cluster::observed::ObservedCluster;
 use crate::dataplane::{ClusterView, NodeView};
 
 /// A smaller group loses its majority with any of its replicas.
 const MIN_TOLERANT_REPLICAS: usize = 3;
 
 /// The largest failure after which all groups keep a majority. None: the cluster does not respond.
-pub fn survives(observed: &Observed) -> Option<Survives> {
+pub fn survives(observed: &ObservedCluster) -> Option<Survives> {
     let view = observed.data.known()?;
     Some(if critical_machine(observed, view).is_some() {
         Survives::Nothing
@@ -74,12 +74,12 @@ fn cause(facts: Facts<'_>, view: &ClusterView) -> (Reason, String) {
     (Reason::SharedMachine, advice.to_owned())
 }
 
-fn critical_machine<'a>(observed: &'a Observed, view: &'a ClusterView) -> Option<&'a str> {
+fn critical_machine<'a>(observed: &'a ObservedCluster, view: &'a ClusterView) -> Option<&'a str> {
     critical_domain(view, |node| observed.place_of(node).0)
 }
 
 /// Machines without a zone count as one zone.
-fn critical_zone<'a>(observed: &'a Observed, view: &'a ClusterView) -> Option<&'a str> {
+fn critical_zone<'a>(observed: &'a ObservedCluster, view: &'a ClusterView) -> Option<&'a str> {
     critical_domain(view, |node| observed.place_of(node).1)
 }
 

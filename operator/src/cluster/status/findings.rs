@@ -11,10 +11,10 @@ use proto::v1::problem::{Kind, Severity};
 use self::backups::{backed_up, is_about_backups, restored};
 use super::Facts;
 use super::fault_tolerance::fault_tolerant;
-use crate::cluster::apply::{BlockedBy, Outcome};
+use crate::cluster::apply::{BlockCause, Outcome};
 use crate::cluster::observed::{Pod, SCHEDULING_SECONDS};
 use crate::cluster::plan::{Operation, Plan, Problem as PlanProblem, Step, current_mode, security_obstacle};
-use crate::cluster::validate::{Invalid, PLAINTEXT_CLIENTS};
+use crate::cluster::validate::{InvalidSpec, PLAINTEXT_CLIENTS};
 use crate::dataplane::{ClusterView, NodeView};
 
 mod backups;
@@ -73,18 +73,18 @@ pub fn deletion_report(plan: &Plan, outcome: &Outcome, paused: bool) -> Report {
 fn blocked_step(outcome: &Outcome) -> Option<(ConditionStatus, Reason, String)> {
     let held = outcome.blocked.as_ref()?;
     let (holds, reason) = match held.by {
-        BlockedBy::ApiServer => (ConditionStatus::False, Reason::ObjectRejected),
-        BlockedBy::DataPlane => (ConditionStatus::False, Reason::Rejected),
-        BlockedBy::Unreachable => (ConditionStatus::False, Reason::Unreachable),
-        BlockedBy::SafetyCheck => (ConditionStatus::True, Reason::Blocked),
-        BlockedBy::Conflict => return None,
+        BlockCause::ApiServer => (ConditionStatus::False, Reason::ObjectRejected),
+        BlockCause::DataPlane => (ConditionStatus::False, Reason::Rejected),
+        BlockCause::Unreachable => (ConditionStatus::False, Reason::Unreachable),
+        BlockCause::SafetyCheck => (ConditionStatus::True, Reason::Blocked),
+        BlockCause::Conflict => return None,
     };
     Some((holds, reason, format!("blocked: {}: {}", held.step, held.why)))
 }
 
 /// The report about a cluster that never had a valid spec. Its state is not evaluated, so the conditions
 /// are unknown.
-pub fn invalid_report(invalid: &Invalid) -> Report {
+pub fn invalid_report(invalid: &InvalidSpec) -> Report {
     let message = invalid.to_string();
     let unknown = |type_| {
         finding(type_, ConditionStatus::Unknown, Reason::Invalid, "not evaluated: the spec is invalid")

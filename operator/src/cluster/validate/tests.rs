@@ -23,7 +23,7 @@ fn cluster(spec: serde_json::Value) -> KVCluster {
 fn problems(cluster: &KVCluster) -> Vec<String> {
     match validate(cluster, DEFAULT, None) {
         Ok(_) => Vec::new(),
-        Err(Invalid(problems)) => problems.iter().map(ToString::to_string).collect(),
+        Err(InvalidSpec(problems)) => problems.iter().map(ToString::to_string).collect(),
     }
 }
 

@@ -429,7 +429,7 @@ async fn argo_cd_shows_the_health_of_a_table() {
         state: proto::v1::index_status::State::Failed.into(),
         ..proto::v1::IndexStatus::default()
     };
-    let observed = crate::table::observe::Observed {
+    let observed = crate::table::observe::ObservedTable {
         indexes: vec![failed],
         cluster: Cluster::Reachable,
         ..Default::default()

@@ -22,12 +22,12 @@ use crate::id::{PartitionId, TableId};
 use crate::load::Loads;
 
 /// A node with this utilisation is relieved by transfers and moves.
-const BUSY: f64 = 0.5;
+const BUSY_UTILISATION: f64 = 0.5;
 /// A node with this utilisation is also relieved by splits and merges.
-pub(super) const SATURATED: f64 = 0.85;
+pub(super) const SATURATED_UTILISATION: f64 = 0.85;
 /// Moves for size or number may raise the utilisation of a node up to this, or slightly above the mean. It is
-/// below [`BUSY`], so that they cause no moves for load.
-const CALM: f64 = 0.4;
+/// below [`BUSY_UTILISATION`], so that they cause no moves for load.
+const LOW_UTILISATION: f64 = 0.4;
 /// A layout must relieve a busy node by this share, besides the error of the measurement.
 const MIN_GAIN: f64 = 0.05;
 /// Smaller differences between utilisations are ignored.
@@ -41,7 +41,7 @@ const MAX_DIVIDED_TABLES: usize = 3;
 
 /// The outcome of a search.
 #[derive(Debug)]
-pub(super) struct Relief<'a> {
+pub(super) struct SearchOutcome<'a> {
     /// The best layout within the budget. None: the current one is good enough.
     pub layout: Option<Draft<'a>>,
     /// Whether a better layout exceeds the budget.
@@ -49,16 +49,16 @@ pub(super) struct Relief<'a> {
 }
 
 /// Searches for a better layout in which no node receives more than `max_copied_bytes`.
-pub(super) fn relieve<'a>(
+pub(super) fn balance_load<'a>(
     cluster: &Cluster<'_>,
     current: &Draft<'a>,
     model: &CostModel<'_>,
     max_copied_bytes: u64,
-) -> Relief<'a> {
-    let mut relief = Relief { layout: None, needs_more_bytes: false };
+) -> SearchOutcome<'a> {
+    let mut outcome = SearchOutcome { layout: None, needs_more_bytes: false };
     let available = &current.nodes.available;
     if !has_busy_node(current, model) {
-        return relief;
+        return outcome;
     }
     let before = model.bottlenecks(current);
     let min_gain = MIN_GAIN + model.sampling_error();
@@ -66,14 +66,14 @@ pub(super) fn relieve<'a>(
     let mut consider = |draft: Draft<'a>| {
         let after = model.bottlenecks(&draft);
         let beats = |best: &Vec<f64>| is_better(&after, best, 0.0, MIN_GAIN);
-        if !is_better(&after, &before, BUSY, min_gain) || !best.as_ref().is_none_or(beats) {
+        if !is_better(&after, &before, BUSY_UTILISATION, min_gain) || !best.as_ref().is_none_or(beats) {
             return;
         }
         let copied = draft.copied_bytes();
         if available.iter().any(|node| copied[node] > max_copied_bytes) {
-            relief.needs_more_bytes = true;
+            outcome.needs_more_bytes = true;
         } else {
-            (relief.layout, best) = (Some(draft), Some(after));
+            (outcome.layout, best) = (Some(draft), Some(after));
         }
     };
     for steps in [Steps::Transfers, Steps::All] {
@@ -92,11 +92,11 @@ pub(super) fn relieve<'a>(
             consider(place(current.with_table(table, partitions), model));
         }
     }
-    relief
+    outcome
 }
 
 pub(super) fn has_busy_node(current: &Draft<'_>, model: &CostModel<'_>) -> bool {
-    current.nodes.available.iter().any(|node| model.measured_utilisation(node) >= BUSY)
+    current.nodes.available.iter().any(|node| model.measured_utilisation(node) >= BUSY_UTILISATION)
 }
 
 /// The partitions whose change raises the utilisation of a node so far that it might have to be relieved again.
@@ -108,8 +108,9 @@ pub(super) fn overloading(
     let (before, after) = (model.utilisation(current), model.utilisation(planned));
     let mean = model.mean_utilisation(current, &model.weights(current));
     // A hot key raises the mean. The way back may then relieve a node that is below it.
-    let may_be_undone = is_better(&model.bottlenecks(current), &model.bottlenecks(planned), CALM, TOLERANCE);
-    let ceiling = if may_be_undone { CALM } else { CALM.max(mean * (1.0 + TOLERANCE)) };
+    let may_be_undone =
+        is_better(&model.bottlenecks(current), &model.bottlenecks(planned), LOW_UTILISATION, TOLERANCE);
+    let ceiling = if may_be_undone { LOW_UTILISATION } else { LOW_UTILISATION.max(mean * (1.0 + TOLERANCE)) };
     let is_overloaded = |node| after[node] > ceiling.max(before[node] * (1.0 + TOLERANCE / 2.0));
     let harms = |partition: &&DraftPartition| {
         let leader = partition.replicas.first().filter(|leader| partition.before.first() != Some(leader));
@@ -151,7 +152,7 @@ fn saturating_tables<'a>(
 ) -> Vec<(TableId, &'a RangeInclusive<usize>)> {
     let mut work: BTreeMap<TableId, f64> = BTreeMap::new();
     for partition in &draft.partitions {
-        if partition.replicas.iter().any(|node| model.measured_utilisation(*node) >= SATURATED) {
+        if partition.replicas.iter().any(|node| model.measured_utilisation(*node) >= SATURATED_UTILISATION) {
             *work.entry(partition.table).or_default() += model.weight(partition).leader;
         }
     }

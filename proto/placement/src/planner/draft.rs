@@ -184,7 +184,7 @@ pub(super) fn next_replacement(
     let (from, to) =
         gained.flat_map(|to| lost().map(move |from| (*from, *to))).min_by_key(|(from, to)| {
             let after: Vec<_> = current.iter().map(|node| if node == from { *to } else { *node }).collect();
-            PartitionReplicas::crowding(&after, nodes)
+            PartitionReplicas::colocation(&after, nodes)
         })?;
     let (from, to) = (nodes.id(from), nodes.id(to));
     Some(Move::Replace { partition: partition.id, replica: partition.replica_on(from)?.id, from, to })

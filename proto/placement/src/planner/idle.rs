@@ -1,6 +1,6 @@
 //! Why serving nodes of a balanced cluster have no replica.
 
-use super::by_load::SATURATED;
+use super::by_load::SATURATED_UTILISATION;
 use super::by_size::MIN_PART_BYTES;
 use super::cost_model::CostModel;
 use super::draft::{Draft, DraftPartition};
@@ -19,8 +19,9 @@ pub(super) fn describe(cluster: &Cluster<'_>, draft: &Draft<'_>, model: Option<&
     if idle.is_empty() || draft.partitions.is_empty() {
         return String::new();
     }
-    let is_saturated =
-        |node: &NodeIndex| model.is_some_and(|model| model.measured_utilisation(*node) >= SATURATED);
+    let is_saturated = |node: &NodeIndex| {
+        model.is_some_and(|model| model.measured_utilisation(*node) >= SATURATED_UTILISATION)
+    };
     let is_busy = |partition: &DraftPartition| {
         partition.replicas.iter().any(is_saturated)
             && model.is_some_and(|model| model.weight(partition).leader > 0.0)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::nodes::{Crowding, NodeIndex, NodeSet, Nodes, PerNode};
+use super::nodes::{Colocation, NodeIndex, NodeSet, Nodes, PerNode};
 use crate::id::{PartitionId, TableId};
 use crate::map::{PartitionMap, Replica};
 use crate::moves::{Leaders, Move, Policy, large_bytes};
@@ -23,7 +23,7 @@ pub(super) struct PartitionReplicas {
     pub table: TableId,
     /// The replication factor.
     pub wanted: usize,
-    pub freedom: Freedom,
+    pub allowed_change: AllowedChange,
     /// The nodes before the plan.
     pub before: Vec<NodeIndex>,
     /// The nodes after the plan.
@@ -37,7 +37,7 @@ pub(super) struct PartitionReplicas {
 
 /// How far a plan may change the replicas of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Freedom {
+pub(super) enum AllowedChange {
     /// Not at all: a move is in progress, or the replication factor is unknown.
     Fixed,
     /// By one move.
@@ -67,7 +67,11 @@ impl<'a> Layout<'a> {
                 partition: partition.id,
                 table: partition.table,
                 wanted: table.map_or(0, |table| usize::from(table.replicas)),
-                freedom: if is_settled && table.is_some() { Freedom::OneMove } else { Freedom::Fixed },
+                allowed_change: if is_settled && table.is_some() {
+                    AllowedChange::OneMove
+                } else {
+                    AllowedChange::Fixed
+                },
                 leader: leader.filter(|leader| replica_nodes.contains(leader)),
                 before: replica_nodes.clone(),
                 after: replica_nodes,
@@ -92,7 +96,7 @@ impl<'a> Layout<'a> {
 
     /// Keeps all replicas where they are.
     pub(super) fn fix(&mut self) {
-        self.partitions.iter_mut().for_each(|replicas| replicas.freedom = Freedom::Fixed);
+        self.partitions.iter_mut().for_each(|replicas| replicas.allowed_change = AllowedChange::Fixed);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -188,18 +192,18 @@ impl PartitionReplicas {
     /// The nodes that the replica on `from` can move to: those that separate the replicas best, and
     /// that need at most one move from the current nodes.
     pub(super) fn alternatives(&self, from: NodeIndex, nodes: &Nodes) -> NodeSet {
-        let lost = match self.freedom {
+        let lost = match self.allowed_change {
             _ if self.is_pinned || self.large_bytes > 0 => return NodeSet::default(),
-            Freedom::Fixed => return NodeSet::default(),
-            Freedom::New => None,
-            Freedom::OneMove => match (self.lost(), self.gained()) {
+            AllowedChange::Fixed => return NodeSet::default(),
+            AllowedChange::New => None,
+            AllowedChange::OneMove => match (self.lost(), self.gained()) {
                 (None, None) => None,
                 (_, Some(gained)) if gained == from => None,
                 (Some(lost), _) => Some(lost),
                 (None, Some(_)) => return NodeSet::default(),
             },
         };
-        let mut found = nodes.least_crowded(&self.others(from));
+        let mut found = nodes.least_colocated(&self.others(from));
         found.remove(from);
         if let Some(lost) = lost {
             // The partition already has its one move, so another replica can only take the place of
@@ -210,9 +214,9 @@ impl PartitionReplicas {
     }
 
     /// How many pairs of these replicas share a host or a zone.
-    pub(super) fn crowding(places: &[NodeIndex], nodes: &Nodes) -> Crowding {
+    pub(super) fn colocation(places: &[NodeIndex], nodes: &Nodes) -> Colocation {
         places.iter().enumerate().fold((0, 0), |(hosts, zones), (at, node)| {
-            let (host, zone) = nodes.crowding(*node, places.get(at + 1..).unwrap_or_default());
+            let (host, zone) = nodes.colocation(*node, places.get(at + 1..).unwrap_or_default());
             (hosts + host, zones + zone)
         })
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::balance::{Cost, Loads};
-use super::layout::{Freedom, Layout, PartitionReplicas};
+use super::layout::{AllowedChange, Layout, PartitionReplicas};
 use super::nodes::{NodeIndex, NodeSet, Nodes, PerNode};
 use crate::id::PartitionId;
 use crate::moves::Move;
@@ -39,7 +39,7 @@ impl<'a> LeaderLayout<'a> {
             let Some(leader) = replicas.leader.filter(|leader| replicas.after.contains(leader)) else {
                 continue;
             };
-            let fixed = replicas.freedom != Freedom::OneMove || replicas.is_moved();
+            let fixed = replicas.allowed_change != AllowedChange::OneMove || replicas.is_moved();
             let is_leaving = nodes.leaving.contains(leader);
             if fixed || nodes.unreachable.contains(leader) || (replicas.is_pinned && !is_leaving) {
                 leading.fixed_counts[leader] += 1;
@@ -65,7 +65,7 @@ impl<'a> LeaderLayout<'a> {
         let turn = turn as usize % taking.len().max(1);
         let (last, first) = taking.split_at(turn);
         let order: Vec<NodeIndex> = first.iter().chain(last).copied().collect();
-        for replicas in layout.iter().filter(|replicas| replicas.freedom == Freedom::New) {
+        for replicas in layout.iter().filter(|replicas| replicas.allowed_change == AllowedChange::New) {
             let voters = order.iter().copied().filter(|node| replicas.after.contains(node));
             if let Some(leader) = voters.min_by_key(|node| leading.load(*node)) {
                 leading.push(replicas, None, leader);

@@ -1,7 +1,7 @@
 //! Places the replicas of a new table.
 
 use super::balance::{Budget, balance_loads};
-use super::layout::{Freedom, Layout, PartitionReplicas};
+use super::layout::{AllowedChange, Layout, PartitionReplicas};
 use super::leaders::LeaderLayout;
 use super::nodes::Nodes;
 use crate::id::{NodeId, PartitionId, TableId};
@@ -46,7 +46,7 @@ pub fn place_table(
             partition: PartitionId(u64::from(number)),
             table,
             wanted: usize::from(replicas),
-            freedom: Freedom::New,
+            allowed_change: AllowedChange::New,
             before: Vec::new(),
             after: Vec::new(),
             leader: None,
@@ -55,7 +55,8 @@ pub fn place_table(
         });
         new.push(at);
         for _ in 0..replicas {
-            let place = layout.get(at).and_then(|new| layout.lightest(&nodes.least_crowded(&new.after), new));
+            let place =
+                layout.get(at).and_then(|new| layout.lightest(&nodes.least_colocated(&new.after), new));
             layout.change(at, None, place);
         }
     }

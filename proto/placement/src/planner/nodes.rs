@@ -41,7 +41,7 @@ struct FailureDomains(PerNode<NodeSet>);
 
 /// The numbers of replica pairs that share a host and a zone. Lower is better, and hosts count
 /// before zones. If some replicas must share a zone, an even distribution has the lowest number.
-pub(super) type Crowding = (usize, usize);
+pub(super) type Colocation = (usize, usize);
 
 impl Nodes {
     pub(super) fn of(map: &PartitionMap, policy: &Policy) -> Self {
@@ -86,7 +86,7 @@ impl Nodes {
     }
 
     /// The number of nodes in `rest` that share the host and the zone of `node`.
-    pub(super) fn crowding(&self, node: NodeIndex, rest: &[NodeIndex]) -> Crowding {
+    pub(super) fn colocation(&self, node: NodeIndex, rest: &[NodeIndex]) -> Colocation {
         let shared = |domains: &FailureDomains| {
             rest.iter().filter(|other| domains.domain_of(node).contains(**other)).count()
         };
@@ -96,14 +96,14 @@ impl Nodes {
     /// Whether these replicas share no more hosts and zones after one of them has moved.
     pub(super) fn keeps_separation(&self, replicas: &[NodeIndex], from: NodeIndex, to: NodeIndex) -> bool {
         let others: Vec<_> = replicas.iter().copied().filter(|node| *node != from).collect();
-        self.crowding(to, &others) <= self.crowding(from, &others)
+        self.colocation(to, &others) <= self.colocation(from, &others)
     }
 
     /// The available nodes that share the fewest hosts and zones with `rest`.
-    pub(super) fn least_crowded(&self, rest: &[NodeIndex]) -> NodeSet {
+    pub(super) fn least_colocated(&self, rest: &[NodeIndex]) -> NodeSet {
         let mut free = self.available.clone();
         rest.iter().for_each(|node| free.remove(*node));
-        self.zones.least_crowded(self.hosts.least_crowded(free, rest), rest)
+        self.zones.least_colocated(self.hosts.least_colocated(free, rest), rest)
     }
 }
 
@@ -130,7 +130,7 @@ impl FailureDomains {
     }
 
     /// The nodes of `free` whose failure domain contains the fewest nodes of `rest`.
-    fn least_crowded(&self, free: NodeSet, rest: &[NodeIndex]) -> NodeSet {
+    fn least_colocated(&self, free: NodeSet, rest: &[NodeIndex]) -> NodeSet {
         let mut untouched = free.clone();
         rest.iter().for_each(|node| untouched.subtract(self.domain_of(*node)));
         if !untouched.is_empty() {

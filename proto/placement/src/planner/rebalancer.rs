@@ -205,9 +205,9 @@ impl Rebalancer {
             self.next_search_ms = now_ms + SEARCH_INTERVAL_MS;
             let since_ms = self.overloaded_since_ms.take().unwrap_or(now_ms);
             let budget = FIRST_COPY_BYTES + (now_ms - since_ms) / 1_000 * COPY_BYTES_PER_SECOND;
-            let relief = by_load::relieve(cluster, current, model?, budget);
-            self.overloaded_since_ms = relief.needs_more_bytes.then_some(since_ms);
-            self.target = relief.layout.map(|layout| (Target::of(cluster, &layout), now_ms));
+            let outcome = by_load::balance_load(cluster, current, model?, budget);
+            self.overloaded_since_ms = outcome.needs_more_bytes.then_some(since_ms);
+            self.target = outcome.layout.map(|layout| (Target::of(cluster, &layout), now_ms));
         }
         let (target, since_ms) = self.target.as_ref()?;
         let plan = target.next_steps(cluster, current).filter(|_| now_ms < since_ms + TARGET_TIMEOUT_MS);

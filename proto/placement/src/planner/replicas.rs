@@ -1,7 +1,7 @@
 //! Balances replicas: the load of a node is the number of its replicas.
 
 use super::balance::{Cost, Loads};
-use super::layout::{Freedom, Layout, PartitionReplicas};
+use super::layout::{AllowedChange, Layout, PartitionReplicas};
 use super::nodes::{NodeIndex, NodeSet, Nodes};
 
 impl Loads for Layout<'_> {
@@ -61,8 +61,8 @@ impl Loads for Layout<'_> {
         let balancing_move = |(at, replicas): (usize, &PartitionReplicas)| {
             let (from, to) = (replicas.lost()?, replicas.gained()?);
             let is_as_separated = || {
-                PartitionReplicas::crowding(&replicas.before, self.nodes)
-                    == PartitionReplicas::crowding(&replicas.after, self.nodes)
+                PartitionReplicas::colocation(&replicas.before, self.nodes)
+                    == PartitionReplicas::colocation(&replicas.after, self.nodes)
             };
             (self.nodes.available.contains(from) && is_as_separated()).then_some((at, from, to))
         };
@@ -71,5 +71,9 @@ impl Loads for Layout<'_> {
 }
 
 fn price_of(replicas: &PartitionReplicas) -> Cost {
-    if replicas.freedom == Freedom::New || replicas.is_moved() { Cost::Nothing } else { Cost::OneMove }
+    if replicas.allowed_change == AllowedChange::New || replicas.is_moved() {
+        Cost::Nothing
+    } else {
+        Cost::OneMove
+    }
 }

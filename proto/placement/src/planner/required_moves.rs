@@ -3,14 +3,16 @@
 
 use std::cmp::Reverse;
 
-use super::layout::{Freedom, Layout, PartitionReplicas};
+use super::layout::{AllowedChange, Layout, PartitionReplicas};
 use super::nodes::NodeIndex;
 
 /// Gives each partition its most urgent move: add a missing replica, remove a surplus one, or move
 /// one off a leaving node.
 pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
     for at in 0..layout.len() {
-        let Some(replicas) = layout.get(at).filter(|replicas| replicas.freedom == Freedom::OneMove) else {
+        let Some(replicas) =
+            layout.get(at).filter(|replicas| replicas.allowed_change == AllowedChange::OneMove)
+        else {
             continue;
         };
         if replicas.after.len() > replicas.wanted {
@@ -19,7 +21,7 @@ pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
             continue;
         }
         if replicas.after.len() < replicas.wanted {
-            let place = layout.lightest(&layout.nodes.least_crowded(&replicas.after), replicas);
+            let place = layout.lightest(&layout.nodes.least_colocated(&replicas.after), replicas);
             if place.is_some() {
                 layout.change(at, None, place);
                 continue;
@@ -31,7 +33,7 @@ pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
         let Some(from) = leaving.min_by_key(|node| (!nodes.unreachable.contains(*node), *node)) else {
             continue;
         };
-        let place = layout.lightest(&nodes.least_crowded(&replicas.others(from)), replicas);
+        let place = layout.lightest(&nodes.least_colocated(&replicas.others(from)), replicas);
         if place.is_some() {
             layout.change(at, Some(from), place);
         }
@@ -42,7 +44,7 @@ pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
 pub(super) fn spread(layout: &mut Layout<'_>) {
     for at in 0..layout.len() {
         let Some(replicas) = layout.get(at) else { continue };
-        if replicas.freedom != Freedom::OneMove || replicas.is_moved() {
+        if replicas.allowed_change != AllowedChange::OneMove || replicas.is_moved() {
             continue;
         }
         if let Some((from, to)) = best_separating_move(replicas, layout) {
@@ -58,7 +60,7 @@ fn surplus_replica(replicas: &PartitionReplicas, layout: &Layout<'_>) -> Option<
         (
             nodes.unreachable.contains(node),
             nodes.leaving.contains(node),
-            nodes.crowding(node, &replicas.others(node)),
+            nodes.colocation(node, &replicas.others(node)),
             replicas.leader != Some(node),
             layout.load(node),
             Reverse(node),
@@ -69,18 +71,18 @@ fn surplus_replica(replicas: &PartitionReplicas, layout: &Layout<'_>) -> Option<
 /// The move of one replica that separates the replicas best, if any move helps.
 fn best_separating_move(replicas: &PartitionReplicas, layout: &Layout<'_>) -> Option<(NodeIndex, NodeIndex)> {
     let nodes = layout.nodes;
-    let current = PartitionReplicas::crowding(&replicas.after, nodes);
+    let current = PartitionReplicas::colocation(&replicas.after, nodes);
     if current == (0, 0) {
         return None;
     }
     let candidates = replicas.after.iter().copied().filter(|node| nodes.available.contains(*node));
     let options = candidates.filter_map(|from| {
         let mut nodes_after = replicas.others(from);
-        let to = layout.lightest(&nodes.least_crowded(&nodes_after), replicas)?;
+        let to = layout.lightest(&nodes.least_colocated(&nodes_after), replicas)?;
         nodes_after.push(to);
-        let crowding = PartitionReplicas::crowding(&nodes_after, nodes);
+        let colocation = PartitionReplicas::colocation(&nodes_after, nodes);
         let is_leader = replicas.leader == Some(from);
-        (crowding < current).then_some(((crowding, Reverse(layout.load(from)), is_leader, from), to))
+        (colocation < current).then_some(((colocation, Reverse(layout.load(from)), is_leader, from), to))
     });
     options.min().map(|((.., from), to)| (from, to))
 }

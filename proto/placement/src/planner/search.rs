@@ -177,21 +177,21 @@ impl Search<'_> {
     /// By how much a step lowers the sum of the squared utilisations. None: it does not help enough.
     fn gain(&self, giver: NodeIndex, step: Step) -> Option<f64> {
         let Weight { leader, follower } = *self.goal.weights.get(step.partition)?;
-        let (relief, burden) = match step {
+        let (removed, added) = match step {
             Step { replaced: None, .. } => (leader - follower, leader - follower),
             Step { leads: false, .. } => (follower, follower),
             Step { replaced, .. } if replaced == Some(giver) => (leader, leader),
             Step { .. } => (leader - follower, leader),
         };
-        let after = self.utilisation(step.to) + burden / self.goal.capacity[step.to];
-        if relief <= 0.0 || after >= self.utilisation(giver) - self.goal.margin {
+        let after = self.utilisation(step.to) + added / self.goal.capacity[step.to];
+        if removed <= 0.0 || after >= self.utilisation(giver) - self.goal.margin {
             return None;
         }
         let change = |node: NodeIndex, added: f64| {
             added * (2.0 * self.weight[node] + added) / self.goal.capacity[node]
         };
         let third = step.replaced.filter(|node| *node != giver).map_or(0.0, |node| change(node, -follower));
-        Some(-change(giver, -relief) - change(step.to, burden) - third).filter(|gain| *gain > 0.0)
+        Some(-change(giver, -removed) - change(step.to, added) - third).filter(|gain| *gain > 0.0)
     }
 
     fn apply(&mut self, Step { partition: at, to, replaced, leads }: Step) {

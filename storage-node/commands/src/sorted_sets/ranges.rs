@@ -11,7 +11,7 @@ use crate::{Context, Error, Reply, Result};
 
 /// What the bounds of a range are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum By {
+pub(super) enum RangeKind {
     Rank,
     Score,
     Member,
@@ -51,7 +51,7 @@ pub(super) fn zrange(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply
 }
 
 /// Runs a form of ZRANGE whose name says the kind of bounds and the direction.
-pub(super) fn range(context: &mut Context<'_>, words: &[Bytes], by: By, from: End) -> Result<Reply> {
+pub(super) fn range(context: &mut Context<'_>, words: &[Bytes], by: RangeKind, from: End) -> Result<Reply> {
     let query = Query::parse(rest(words, 2), Some(by), Some(from), true)?;
     Ok(elements_reply(query.run(context, word(words, 1))?, query.with_scores))
 }
@@ -61,12 +61,12 @@ pub(super) fn zrangestore(context: &mut Context<'_>, words: &[Bytes]) -> Result<
     SortedSet::store(context, word(words, 1), &elements).map(Reply::count)
 }
 
-pub(super) fn count(context: &mut Context<'_>, words: &[Bytes], by: By) -> Result<Reply> {
+pub(super) fn count(context: &mut Context<'_>, words: &[Bytes], by: RangeKind) -> Result<Reply> {
     let (_, ranks) = open_range(context, words, by)?;
     Ok(Reply::length(ranks.end - ranks.start))
 }
 
-pub(super) fn remove_range(context: &mut Context<'_>, words: &[Bytes], by: By) -> Result<Reply> {
+pub(super) fn remove_range(context: &mut Context<'_>, words: &[Bytes], by: RangeKind) -> Result<Reply> {
     let (mut set, ranks) = open_range(context, words, by)?;
     let count = ranks.end - ranks.start;
     if count > 0 && count == set.len() {
@@ -80,7 +80,7 @@ pub(super) fn remove_range(context: &mut Context<'_>, words: &[Bytes], by: By) -
 }
 
 /// The sorted set and the ranks of a command with a key and two bounds.
-fn open_range(context: &mut Context<'_>, words: &[Bytes], by: By) -> Result<(SortedSet, Range<u64>)> {
+fn open_range(context: &mut Context<'_>, words: &[Bytes], by: RangeKind) -> Result<(SortedSet, Range<u64>)> {
     let interval = Interval::parse(word(words, 2), word(words, 3), by, End::Min)?;
     let mut set = SortedSet::open(context, word(words, 1))?;
     let ranks = interval.ranks(context, &mut set)?;
@@ -89,7 +89,12 @@ fn open_range(context: &mut Context<'_>, words: &[Bytes], by: By) -> Result<(Sor
 
 impl Query {
     /// Parses two bounds and the options. Options may set what is `None`.
-    fn parse(words: &[Bytes], mut by: Option<By>, mut from: Option<End>, is_reply: bool) -> Result<Self> {
+    fn parse(
+        words: &[Bytes],
+        mut by: Option<RangeKind>,
+        mut from: Option<End>,
+        is_reply: bool,
+    ) -> Result<Self> {
         let (mut offset, mut count, mut with_scores) = (0, -1, false);
         let mut options = rest(words, 2);
         while let [option, others @ ..] = options {
@@ -100,24 +105,30 @@ impl Query {
                     (offset, count, options) = (integer(first)?, integer(second)?, others);
                 }
                 _ if from.is_none() && is(option, "REV") => from = Some(End::Max),
-                _ if by.is_none() && is(option, "BYSCORE") => by = Some(By::Score),
-                _ if by.is_none() && is(option, "BYLEX") => by = Some(By::Member),
+                _ if by.is_none() && is(option, "BYSCORE") => by = Some(RangeKind::Score),
+                _ if by.is_none() && is(option, "BYLEX") => by = Some(RangeKind::Member),
                 _ => return Err(Error::syntax()),
             }
         }
-        let (by, from) = (by.unwrap_or(By::Rank), from.unwrap_or(End::Min));
-        if by == By::Rank && count != -1 {
+        let (by, from) = (by.unwrap_or(RangeKind::Rank), from.unwrap_or(End::Min));
+        if by == RangeKind::Rank && count != -1 {
             return Err(Error::new(
                 "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
         }
-        if by == By::Member && with_scores {
+        if by == RangeKind::Member && with_scores {
             return Err(Error::new("syntax error, WITHSCORES not supported in combination with BYLEX"));
         }
         let interval = Interval::parse(word(words, 0), word(words, 1), by, from)?;
         // A negative offset skips all elements, and a negative count takes all.
         let [offset, count] = [offset, count].map(|number| u64::try_from(number).unwrap_or(u64::MAX));
-        Ok(Self { interval, from, offset: if by == By::Rank { 0 } else { offset }, count, with_scores })
+        Ok(Self {
+            interval,
+            from,
+            offset: if by == RangeKind::Rank { 0 } else { offset },
+            count,
+            with_scores,
+        })
     }
 
     fn run(&self, context: &mut Context<'_>, key: &Bytes) -> Result<Vec<Element>> {
@@ -129,11 +140,11 @@ impl Query {
 
 impl Interval {
     /// Parses the bounds, of which the first is nearer to the end `from`.
-    fn parse(first: &[u8], last: &[u8], by: By, from: End) -> Result<Self> {
+    fn parse(first: &[u8], last: &[u8], by: RangeKind, from: End) -> Result<Self> {
         let (parse, message): (BoundParser, _) = match by {
-            By::Rank => return Ok(Self::Ranks(integer(first)?, integer(last)?, from)),
-            By::Score => (Position::of_score, "min or max is not a float"),
-            By::Member => (Position::of_member, "min or max not valid string range item"),
+            RangeKind::Rank => return Ok(Self::Ranks(integer(first)?, integer(last)?, from)),
+            RangeKind::Score => (Position::of_score, "min or max is not a float"),
+            RangeKind::Member => (Position::of_member, "min or max not valid string range item"),
         };
         let (min, max) = if from == End::Min { (first, last) } else { (last, first) };
         let (min, max) = parse(min, End::Min).zip(parse(max, End::Max)).ok_or_else(|| Error::new(message))?;

@@ -27,7 +27,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 
-use super::pipeline::{Counted, Pipeline, value_count};
+use super::pipeline::{CountedMessage, Pipeline, value_count};
 use super::requests::{Requests, decode};
 use super::{MAX_MESSAGE_BYTES, PREFIX_BYTES, no_memory, status};
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
@@ -149,7 +149,7 @@ impl KvCall {
                 writes && value_count(&kind) == 0 && kind.encoded_len() <= 2 * OPERATION_BYTES;
             let mut running = operations.begin(&context, kind);
             if is_small_write {
-                return running.map(Counted::from).left_future();
+                return running.map(CountedMessage::from).left_future();
             }
             if let Some(result) = (&mut running).now_or_never() {
                 return ready(count_result(result, writes, &connection)).left_future().right_future();
@@ -166,7 +166,7 @@ impl KvCall {
         };
         let requests = requests.map(|next| {
             let (message, memory) = next?;
-            Ok(Counted { value: decode(message)?, memory: Some(memory) })
+            Ok(CountedMessage { value: decode(message)?, memory: Some(memory) })
         });
         // Operations that were already received still get a response.
         let requests = requests.take_until(async move {
@@ -199,10 +199,10 @@ fn count_result(
     value: OperationResult,
     writes: bool,
     connection: &ConnectionMemory,
-) -> Counted<OperationResult> {
+) -> CountedMessage<OperationResult> {
     let bytes = value.encoded_len();
     match (bytes > OPERATION_BYTES).then(|| connection.reserve(bytes)).transpose() {
-        Ok(memory) => Counted { value, memory },
+        Ok(memory) => CountedMessage { value, memory },
         Err(_) if writes => OperationResult::from(failure::response_dropped()).into(),
         Err(_) => OperationResult::from(failure::memory_limit_reached()).into(),
     }

@@ -44,14 +44,14 @@ const MAX_AWAITED_VALUES: usize = 32;
 const VALUES_PER_BATCH: usize = 16;
 
 /// A request or a result, and the memory that is reserved for it.
-pub struct Counted<T> {
+pub struct CountedMessage<T> {
     /// The request or result.
     pub value: T,
     /// None: it is too small to count.
     pub memory: Option<MemoryReservation>,
 }
 
-impl<T> From<T> for Counted<T> {
+impl<T> From<T> for CountedMessage<T> {
     fn from(value: T) -> Self {
         Self { value, memory: None }
     }
@@ -88,7 +88,7 @@ pub struct Pipeline<I, B> {
 struct FinishedOperation {
     number: u64,
     values: usize,
-    result: Counted<OperationResult>,
+    result: CountedMessage<OperationResult>,
 }
 
 /// A started operation whose result was not sent.
@@ -104,7 +104,7 @@ struct PendingOperation {
 enum State {
     Running,
     /// The result and its size.
-    Done(Counted<OperationResult>, usize),
+    Done(CountedMessage<OperationResult>, usize),
     /// The result was dropped and must be read again.
     Dropped,
 }
@@ -117,9 +117,9 @@ struct KeyUse {
 
 impl<I, B, F> Pipeline<I, B>
 where
-    I: Stream<Item = Result<Counted<StreamRequest>, Status>> + Unpin,
+    I: Stream<Item = Result<CountedMessage<StreamRequest>, Status>> + Unpin,
     B: FnMut(OperationKind) -> F + Unpin,
-    F: Future<Output = Counted<OperationResult>> + Send + Unpin + 'static,
+    F: Future<Output = CountedMessage<OperationResult>> + Send + Unpin + 'static,
 {
     /// Creates a pipeline. `begin` starts an operation.
     pub fn new(input: I, begin: B) -> Self {
@@ -149,7 +149,7 @@ where
         {
             let Some(input) = &mut self.input else { return };
             match input.poll_next_unpin(context) {
-                Poll::Ready(Some(Ok(Counted { value, memory }))) => {
+                Poll::Ready(Some(Ok(CountedMessage { value, memory }))) => {
                     self.arrived = value.operations.into();
                     self.first_of_message = self.first_number + self.pending.len() as u64;
                     self.failed_keys.clear();
@@ -240,7 +240,7 @@ where
         }
     }
 
-    fn record_result(&mut self, number: u64, result: Counted<OperationResult>) {
+    fn record_result(&mut self, number: u64, result: CountedMessage<OperationResult>) {
         let index = usize::try_from(number - self.first_number).ok();
         let Some(operation) = index.and_then(|index| self.pending.get_mut(index)) else { return };
         let bytes = result.value.encoded_len();
@@ -301,9 +301,9 @@ where
 
 impl<I, B, F> Stream for Pipeline<I, B>
 where
-    I: Stream<Item = Result<Counted<StreamRequest>, Status>> + Unpin,
+    I: Stream<Item = Result<CountedMessage<StreamRequest>, Status>> + Unpin,
     B: FnMut(OperationKind) -> F + Unpin,
-    F: Future<Output = Counted<OperationResult>> + Send + Unpin + 'static,
+    F: Future<Output = CountedMessage<OperationResult>> + Send + Unpin + 'static,
 {
     type Item = Result<StreamResponse, Status>;
 
@@ -387,10 +387,10 @@ mod tests {
     ) -> (mpsc::UnboundedReceiver<StartedOperation>, impl Stream<Item = Result<StreamResponse, Status>> + Unpin)
     {
         let (sender, started) = mpsc::unbounded_channel();
-        let start = move |kind| -> BoxFuture<'static, Counted<OperationResult>> {
+        let start = move |kind| -> BoxFuture<'static, CountedMessage<OperationResult>> {
             let (respond, result) = oneshot::channel();
             sender.send((kind, respond)).unwrap();
-            Box::pin(async move { Counted::from(result.await.unwrap()) })
+            Box::pin(async move { CountedMessage::from(result.await.unwrap()) })
         };
         (started, Pipeline::new(stream::iter(vec![Ok(StreamRequest { operations }.into())]), start))
     }

@@ -11,7 +11,7 @@ use super::subscriptions::SubscriptionKind::{self, Channel, Pattern, Shard};
 
 /// A command, by who executes it.
 #[derive(Debug, Clone, Copy)]
-pub enum Found {
+pub enum CommandEntry {
     /// The leader of the partition of its keys. It can be batched with others, and be part of a transaction.
     Keys(&'static Command),
     /// The connection, after all previous commands.
@@ -143,7 +143,7 @@ const COMMANDS: &[Spec<ConnectionCommand>] = &[
 
 static BY_NAME: LazyLock<Index<ConnectionCommand>> = LazyLock::new(|| Index::new(COMMANDS.iter()));
 
-impl Found {
+impl CommandEntry {
     pub fn name(self) -> &'static str {
         match self {
             Self::Keys(command) => command.name,
@@ -193,10 +193,10 @@ impl ConnectionCommand {
 
 /// Finds a command by its name, ignoring case. The interpreter has some of the connection's commands too, for
 /// scripts.
-pub fn find(name: &Bytes) -> Option<Found> {
+pub fn find(name: &Bytes) -> Option<CommandEntry> {
     match commands::find(name) {
-        Some(command) if command.keys != Keys::None => Some(Found::Keys(command)),
-        keyless => BY_NAME.find(name).map(Found::Connection).or(keyless.map(Found::Keys)),
+        Some(command) if command.keys != Keys::None => Some(CommandEntry::Keys(command)),
+        keyless => BY_NAME.find(name).map(CommandEntry::Connection).or(keyless.map(CommandEntry::Keys)),
     }
 }
 
@@ -217,7 +217,12 @@ mod tests {
     fn the_interpreter_hides_no_command_of_the_connection() {
         for command in COMMANDS {
             let found = find(&command.name.to_uppercase().into());
-            assert_eq!(found.and_then(Found::on_connection), Some(command.handler), "{}", command.name);
+            assert_eq!(
+                found.and_then(CommandEntry::on_connection),
+                Some(command.handler),
+                "{}",
+                command.name
+            );
         }
     }
 

@@ -252,19 +252,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_may_send_a_whole_pipeline_before_it_reads_replies() {
-        const SENT: usize = 1 << 20;
+        const SENT_BYTES: usize = 1 << 20;
         let (ours, mut theirs) = tokio::io::duplex(4 << 10);
         let mut stream: Box<dyn Duplex> = Box::new(ours);
         let connections = Connections::new(1, 64 << 20);
         let permit = connections.admit(ClientConnection::local(Protocol::Redis)).unwrap();
         let mut reservation = ConnectionMemory::new(permit).empty_reservation();
         let client = async move {
-            theirs.write_all(&vec![b'q'; SENT]).await.unwrap();
-            let mut replies = vec![0; SENT];
+            theirs.write_all(&vec![b'q'; SENT_BYTES]).await.unwrap();
+            let mut replies = vec![0; SENT_BYTES];
             theirs.read_exact(&mut replies).await.unwrap();
             replies
         };
-        let (mut replies, mut input) = (BytesMut::from(&vec![b'r'; SENT][..]), BytesMut::new());
+        let (mut replies, mut input) = (BytesMut::from(&vec![b'r'; SENT_BYTES][..]), BytesMut::new());
         let target = ReplyTarget {
             stream: &mut stream,
             reservation: &mut reservation,
@@ -276,6 +276,6 @@ mod tests {
         let both = async { tokio::join!(out.flush(0), client) };
         let (sent, received) = tokio::time::timeout(Duration::from_mins(4), both).await.unwrap();
         assert!(sent.is_ok() && received.iter().all(|byte| *byte == b'r'));
-        assert_eq!(input.len(), SENT, "the input received meanwhile is kept");
+        assert_eq!(input.len(), SENT_BYTES, "the input received meanwhile is kept");
     }
 }

@@ -11,7 +11,7 @@ use storage_node::security::access::Action;
 
 use super::clients::Client;
 use super::command_batch::OPERATION_TIMEOUT;
-use super::command_table::{self, Found};
+use super::command_table::{self, CommandEntry};
 use super::errors::CommandError;
 use super::{REDIS_VERSION, RespServer};
 use commands::reply::Reply;
@@ -161,7 +161,7 @@ pub fn help(spec: &Spec, words: &[Bytes]) -> Option<Reply> {
 /// COMMAND and its subcommands. Without DOCS, redis-cli uses its own help.
 pub fn command(words: &[Bytes]) -> Result<Reply, CommandError> {
     let (subcommand, arguments) = (word(words, 1), words.get(2..).unwrap_or_default());
-    let find = |name| command_table::find(name).map(Found::spec);
+    let find = |name| command_table::find(name).map(CommandEntry::spec);
     let all = command_table::all().into_iter();
     match () {
         () if is(subcommand, "COUNT") => Ok(Reply::count(all.len())),

@@ -20,7 +20,7 @@ use self::transaction_commands::Queue;
 use super::clients::Registration;
 use super::command_batch::CommandBatch;
 use super::command_recorder::CommandRecorder;
-use super::command_table::{self, ConnectionCommand, Found};
+use super::command_table::{self, CommandEntry, ConnectionCommand};
 use super::errors::CommandError;
 use super::parse::Request;
 use super::reply_writer::{ConnectionError, ReplyWriter};
@@ -133,7 +133,7 @@ impl Session {
     pub async fn handle(&mut self, words: Request, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
         let found = words.first().and_then(command_table::find);
         self.record_command(found);
-        let verb = found.and_then(Found::on_connection);
+        let verb = found.and_then(CommandEntry::on_connection);
         if found.is_some() && !verb.is_some_and(ConnectionCommand::is_allowed_without_access) {
             if let Err(error) = self.check_access() {
                 return self.refuse(error, out).await;
@@ -174,8 +174,8 @@ impl Session {
                     Err(error) => return self.refuse(error, out).await,
                 }
             }
-            (Some(Found::Keys(command)), None) => return self.run_on_keys(command, words, out).await,
-            (Some(Found::Connection(command)), None) => {
+            (Some(CommandEntry::Keys(command)), None) => return self.run_on_keys(command, words, out).await,
+            (Some(CommandEntry::Connection(command)), None) => {
                 self.execute_batch(out).await?;
                 let running = pin!(self.run_on_connection(command.name, command.handler, &words));
                 let Some(reply) = out.run_command(running).await? else { return Ok(()) };

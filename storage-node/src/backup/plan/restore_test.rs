@@ -10,7 +10,7 @@ use state_machine::meta::{MetaState, restores};
 use crate::control::meta_leader::ClusterView;
 
 /// If a node with a part of a hidden table is silent for this long, the table is restored on other nodes.
-const LOST_AFTER: Duration = Duration::from_secs(60);
+const LOST_NODE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub enum Decision<'a> {
     Restore(&'a BackupTable),
@@ -86,7 +86,7 @@ fn nodes_of(state: &MetaState, table: &Table) -> impl Iterator<Item = NodeId> {
 
 /// Whether a part of a hidden table is on a node that is lost or being drained.
 fn is_lost(state: &MetaState, view: &ClusterView, table: &Table) -> bool {
-    let silent = view.silent_for(state, LOST_AFTER);
+    let silent = view.silent_for(state, LOST_NODE_TIMEOUT);
     nodes_of(state, table).any(|node| silent.contains(&node) || !state.is_serving(node))
 }
 

@@ -16,7 +16,7 @@ use proto::v1::{
     Thaw,
 };
 use state_machine::meta::MetaState;
-use state_machine::meta::merges::{Gathering, Pair, gather, next_merges};
+use state_machine::meta::merges::{GatherStep, Pair, gather, next_merges};
 use state_machine::meta::reports::Groups;
 use tokio::time::Instant;
 
@@ -152,21 +152,21 @@ impl Scheduler {
         let (lower, upper) = tokio::join!(observe(merge.lower), observe(merge.upper));
         let pair = Pair { lower: (merge.lower, lower.as_ref()), upper: (merge.upper, upper.as_ref()) };
         match gather(merge.state, pair, merge.alive, MAX_LAG) {
-            Gathering::Move(order) => {
+            GatherStep::Move(order) => {
                 let moves = vec![(&order).into()];
                 self.propose(Command::StartMoves(StartMoves { moves, expected_revision: 0 })).await;
                 None
             }
-            Gathering::Ready => {
+            GatherStep::Ready => {
                 // After a flush, the freeze has little left to write while operations wait. It also
                 // detects a node that has just failed.
                 self.flush_replicas(merge.upper, merge.alive).await.then_some(Stage::Freezing)
             }
-            Gathering::Wait(why) => {
+            GatherStep::Wait(why) => {
                 tracing::debug!(partition = %merge.upper.id, why, "a merge is waiting");
                 None
             }
-            Gathering::Abort(why) => {
+            GatherStep::Abort(why) => {
                 tracing::info!(partition = %merge.upper.id, why, "a merge is aborted");
                 Some(Stage::Aborted)
             }

@@ -26,7 +26,7 @@ fn neither_a_table_nor_a_user_with_many_tables_takes_all() {
     assert_eq!(held[1].len(), 10);
     assert_eq!(pool.used(), 100);
     assert!(pool.try_reserve(holder(2, 0), 20).is_ok());
-    assert_eq!(pool.try_reserve(holder(2, 0), 21).unwrap_err(), Exhausted::Capacity);
+    assert_eq!(pool.try_reserve(holder(2, 0), 21).unwrap_err(), ReserveError::Capacity);
 }
 
 #[test]

@@ -21,7 +21,7 @@ const MAX_TABLES: usize = 1_000;
 const MAX_EXPORTED_TABLES: usize = 100;
 const OTHER_TABLES: &str = "(other)";
 /// An operation that takes longer is slow, for the problems of the cluster.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The type of an operation, for the label `operation`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -284,7 +284,7 @@ impl TableMetrics {
         TableTotals {
             completed: outcomes.iter().sum(),
             failed: of(Outcome::Failed) + of(Outcome::Unknown),
-            slow: self.reads.count_above(SLOW) + self.writes.count_above(SLOW),
+            slow: self.reads.count_above(SLOW_THRESHOLD) + self.writes.count_above(SLOW_THRESHOLD),
             succeeded: of(Outcome::Done),
         }
     }

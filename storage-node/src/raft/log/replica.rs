@@ -9,7 +9,7 @@ use placement::ReplicaId;
 use super::cache::{CacheBudget, EntryCache, entry_size};
 use super::engine::{LogEngine, Positions, Record};
 use super::error::LogError;
-use super::writer::{Done, WriteQueue};
+use super::writer::{SyncCallback, WriteQueue};
 use crate::raft::type_config::{Entry, LogId, Vote};
 use crate::seams::threads;
 
@@ -68,7 +68,7 @@ impl ReplicaLog {
     }
 
     /// Stores a vote. `done` is called when it is durable.
-    pub fn save_vote(&self, vote: Vote, done: Done) -> Result<(), LogError> {
+    pub fn save_vote(&self, vote: Vote, done: SyncCallback) -> Result<(), LogError> {
         self.change(|state| {
             let stored = state.positions.vote;
             assert!(stored <= Some(vote), "replica {} replaces its vote {stored:?} by {vote}", self.replica);
@@ -86,7 +86,7 @@ impl ReplicaLog {
     }
 
     /// Appends entries, which can be read at once. `done` is called when they are durable.
-    pub fn append(self: &Arc<Self>, entries: Vec<Entry>, done: Done) -> Result<(), LogError> {
+    pub fn append(self: &Arc<Self>, entries: Vec<Entry>, done: SyncCallback) -> Result<(), LogError> {
         let replica = self.replica;
         self.change(|state| {
             let mut next = state.positions.last.map(|last| last.index() + 1);
@@ -101,7 +101,7 @@ impl ReplicaLog {
             state.positions.last = entries.last().map(|entry| entry.log_id).or(state.positions.last);
             let number = state.cache.append(&entries);
             let log = self.clone();
-            let done: Done = Box::new(move || {
+            let done: SyncCallback = Box::new(move || {
                 log.state.lock().cache.durable(number);
                 done();
             });
@@ -176,7 +176,7 @@ impl ReplicaLog {
     /// Changes the state in memory and queues the record in one step.
     fn change(
         &self,
-        change: impl FnOnce(&mut State) -> Result<Option<(Record, Option<Done>)>, LogError>,
+        change: impl FnOnce(&mut State) -> Result<Option<(Record, Option<SyncCallback>)>, LogError>,
     ) -> Result<(), LogError> {
         let mut state = self.state.lock();
         if state.destroyed {

@@ -39,8 +39,8 @@ const BATCH_BYTES: usize = 8 << 20;
 const MAX_UNAWAITED_RECORDS: usize = 1024;
 
 /// Called when a record is durable.
-pub type Done = Box<dyn FnOnce() + Send>;
-type Waiting = Vec<(Record, Option<Done>)>;
+pub type SyncCallback = Box<dyn FnOnce() + Send>;
+type PendingRecords = Vec<(Record, Option<SyncCallback>)>;
 
 /// The queue of the writer.
 ///
@@ -56,7 +56,7 @@ pub struct WriteQueue {
 
 #[derive(Default)]
 struct QueueState {
-    waiting: Waiting,
+    waiting: PendingRecords,
     /// One of the records must be synced soon, and the writer was notified.
     awaited: bool,
     closed: bool,
@@ -64,7 +64,7 @@ struct QueueState {
 
 impl WriteQueue {
     /// Adds a record to the queue. `done` is called on the writer's thread and must not block.
-    pub fn push(&self, record: Record, done: Option<Done>) -> Result<(), LogError> {
+    pub fn push(&self, record: Record, done: Option<SyncCallback>) -> Result<(), LogError> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(LogError::Closed);
@@ -90,7 +90,7 @@ impl WriteQueue {
 
     /// Waits until a record must be synced, and takes the whole queue. `None`: the queue is closed
     /// and empty.
-    fn take(&self, empty: Waiting) -> Option<Waiting> {
+    fn take(&self, empty: PendingRecords) -> Option<PendingRecords> {
         let mut state = self.state.lock();
         while !state.awaited && !state.closed {
             self.filled.wait(&mut state);
@@ -101,7 +101,7 @@ impl WriteQueue {
     }
 
     /// The same for a writer that is a task.
-    async fn take_async(&self) -> Option<Waiting> {
+    async fn take_async(&self) -> Option<PendingRecords> {
         loop {
             {
                 let mut state = self.state.lock();
@@ -216,7 +216,7 @@ pub fn start_task(
 struct Batch {
     /// `None` if nothing in the batch must be synced.
     records: Option<Vec<Record>>,
-    waiters: Vec<Done>,
+    waiters: Vec<SyncCallback>,
 }
 
 impl Batch {
@@ -233,7 +233,7 @@ struct Writer {
 
 impl Writer {
     /// Writes the next batch of operations. Returns false if there are none.
-    fn write_some(&mut self, operations: &mut impl Iterator<Item = (Record, Option<Done>)>) -> bool {
+    fn write_some(&mut self, operations: &mut impl Iterator<Item = (Record, Option<SyncCallback>)>) -> bool {
         let Some(batch) = self.gather(operations) else { return false };
         if let Some(records) = &batch.records {
             self.write(records);
@@ -243,7 +243,10 @@ impl Writer {
     }
 
     /// The next batch of operations; `None` if there are none.
-    fn gather(&mut self, operations: &mut impl Iterator<Item = (Record, Option<Done>)>) -> Option<Batch> {
+    fn gather(
+        &mut self,
+        operations: &mut impl Iterator<Item = (Record, Option<SyncCallback>)>,
+    ) -> Option<Batch> {
         let mut records = Vec::new();
         let mut waiters = Vec::new();
         let (mut bytes, mut taken, mut needs_sync) = (0, 0, false);

@@ -26,7 +26,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::Channel;
 
 use super::{probe, relay, rpc};
-use crate::seams::network::{self, ByteStream, ConnectResult, Opening};
+use crate::seams::network::{self, ByteStream, ConnectFuture, ConnectResult};
 use crate::seams::runtime;
 
 /// The pause after each probe of a link.
@@ -92,7 +92,7 @@ impl Links {
     }
 
     /// Opens a connection to a peer address. The caller limits the time.
-    pub fn open(&self, address: String) -> Opening {
+    pub fn open(&self, address: String) -> ConnectFuture {
         let link = self.link(&address);
         let cluster = self.cluster;
         Box::pin(async move {
@@ -107,7 +107,7 @@ impl Links {
 
     /// Opens the second hop of a relayed connection. Only a failure to do so causes a probe. Otherwise each probe
     /// through this node would cause another one.
-    pub(super) fn open_directly(&self, address: String) -> Opening {
+    pub(super) fn open_directly(&self, address: String) -> ConnectFuture {
         let mut guard = ProbeGuard(Some(self.link(&address)));
         Box::pin(async move { network::open(&address).await.inspect(|_| guard.disarm()) })
     }

@@ -41,11 +41,11 @@ pub struct PeerStream {
     /// The size of all entries, of all pipelines, that are sent and not acknowledged.
     pub in_flight: AtomicUsize,
     pub(super) large_appends: LargeAppends,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingCalls>,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct PendingCalls {
     end_reason: Option<String>,
     calls: HashMap<u64, oneshot::Sender<Result<Body, CallError>>>,
     pipelines: HashMap<u64, mpsc::Sender<PipelineResponse>>,
@@ -156,7 +156,7 @@ impl PeerStream {
     }
 }
 
-impl Waiting {
+impl PendingCalls {
     fn pipeline_response(&mut self, answer: PipelineResponse) {
         let id = answer.response.pipeline;
         let Some(sender) = self.pipelines.get(&id) else { return };

@@ -179,8 +179,8 @@ impl Peers {
 
     /// Whether a node has responded recently.
     pub fn is_responsive(&self, node: NodeId) -> bool {
-        const WITHIN: Duration = Duration::from_secs(5);
-        self.shared.liveness.is_alive(node, WITHIN)
+        const MAX_SILENCE: Duration = Duration::from_secs(5);
+        self.shared.liveness.is_alive(node, MAX_SILENCE)
     }
 
     /// Opens connections to the other nodes.

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::transport::PROTOCOL_VERSION;
-use crate::seams::network::{self, ByteStream, ConnectResult, Opening};
+use crate::seams::network::{self, ByteStream, ConnectFuture, ConnectResult};
 
 /// The first bytes of a connection to a relay.
 pub const GREETING: [u8; 8] = [b't', b'r', b'r', b'e', b'l', b'a', b'y', PROTOCOL_VERSION];
@@ -46,7 +46,7 @@ impl Relay {
     pub async fn serve(
         &self,
         mut caller: Box<dyn ByteStream>,
-        open: impl FnOnce(String) -> Option<Opening>,
+        open: impl FnOnce(String) -> Option<ConnectFuture>,
     ) -> io::Result<()> {
         let _permit =
             self.permits.try_acquire().map_err(|_| io::Error::other("too many relayed connections"))?;
@@ -62,7 +62,7 @@ impl Relay {
     async fn connect(
         &self,
         caller: &mut Box<dyn ByteStream>,
-        open: impl FnOnce(String) -> Option<Opening>,
+        open: impl FnOnce(String) -> Option<ConnectFuture>,
     ) -> ConnectResult {
         let mut cluster = [0; 16];
         caller.read_exact(&mut cluster).await?;

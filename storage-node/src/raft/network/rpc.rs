@@ -10,7 +10,7 @@ use proto::v1::peer_server::{Peer, PeerServer};
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tower::service_fn;
 
-use crate::seams::network::{self, Opening};
+use crate::seams::network::{self, ConnectFuture};
 
 /// The maximum size of a message, in both directions. tonic's default of 4 MiB is too small for the
 /// largest entries.
@@ -24,7 +24,7 @@ const STREAM_WINDOW: u32 = 8 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// Opens a connection to `host:port`.
-type Opener = Box<dyn Fn(String) -> Opening + Send>;
+type Opener = Box<dyn Fn(String) -> ConnectFuture + Send>;
 
 /// Connects directly to the peer address (`host:port`) of a node. Members use [`super::links`] instead.
 pub fn connect(address: &str, timeout: Duration) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {

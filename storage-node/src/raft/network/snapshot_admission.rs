@@ -139,10 +139,10 @@ impl Drop for AdmittedSnapshot {
 mod tests {
     use super::*;
 
-    const KEPT: Duration = Duration::from_secs(10);
+    const RETENTION: Duration = Duration::from_secs(10);
 
     fn new_admission() -> Arc<SnapshotAdmission> {
-        SnapshotAdmission::new(2, KEPT, Arc::new(DiskMonitor::new(&std::env::temp_dir(), 0).unwrap()))
+        SnapshotAdmission::new(2, RETENTION, Arc::new(DiskMonitor::new(&std::env::temp_dir(), 0).unwrap()))
     }
 
     fn route(group: u64) -> Route {
@@ -157,14 +157,14 @@ mod tests {
         assert_eq!(admission.reserve(route(3), 10), Err(AdmissionError::LimitReached));
         assert_eq!(admission.begin(route(3)).err(), Some(AdmissionError::LimitReached));
 
-        tokio::time::advance(KEPT * 2 / 3).await;
+        tokio::time::advance(RETENTION * 2 / 3).await;
         admission.reserve(route(1), 10).unwrap();
-        tokio::time::advance(KEPT * 2 / 3).await;
+        tokio::time::advance(RETENTION * 2 / 3).await;
         let third = admission.begin(route(3)).unwrap();
         let first = admission.begin(route(1)).unwrap();
         assert_eq!(admission.begin(route(1)).err(), Some(AdmissionError::AlreadyReceiving));
         assert_eq!(admission.reserve(route(1), 10), Err(AdmissionError::AlreadyReceiving));
-        tokio::time::advance(KEPT * 2).await;
+        tokio::time::advance(RETENTION * 2).await;
         assert_eq!(
             admission.reserve(route(2), 10),
             Err(AdmissionError::LimitReached),

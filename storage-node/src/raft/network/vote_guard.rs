@@ -65,7 +65,7 @@ impl VoteGuard {
 mod tests {
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(3600);
+    const LONG_GUARD: Duration = Duration::from_secs(3600);
 
     #[tokio::test(start_paused = true)]
     async fn it_ends_after_the_timeout() {
@@ -78,7 +78,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_stored_leader_ends_it_early() {
-        let guard = VoteGuard::after_restart(clock::now(), LONG);
+        let guard = VoteGuard::after_restart(clock::now(), LONG_GUARD);
         let leader = Vote::new_committed(3, 1);
         for (from, stored) in [
             (Vote::new_committed(2, 1), leader),

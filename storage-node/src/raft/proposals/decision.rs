@@ -9,7 +9,7 @@ use super::pacer::{MAX_ENTRIES_IN_FLIGHT, Pacer};
 
 /// No entry follows one that is this late, and it no longer counts towards the share of its table. Its group has
 /// probably lost its majority, and each further entry would have an unknown outcome.
-pub(super) const OVERDUE_AFTER: Duration = Duration::from_millis(500);
+pub(super) const OVERDUE_THRESHOLD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Inputs<'a> {
@@ -42,7 +42,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decision {
         return if backlog.is_some() { Decision::Propose } else { Decision::AwaitProposal };
     };
     if inputs.entries_in_flight >= MAX_ENTRIES_IN_FLIGHT as usize
-        || now > oldest + pacer.round_trip + OVERDUE_AFTER
+        || now > oldest + pacer.round_trip + OVERDUE_THRESHOLD
         || !inputs.knows_effects && backlog.is_some_and(|backlog| backlog.begins_with_write)
     {
         return Decision::AwaitCompletion;
@@ -83,7 +83,7 @@ mod tests {
             (Inputs { backlog: None, ..busy }, Decision::AwaitProposal),
             (Inputs { knows_effects: false, ..busy }, Decision::AwaitCompletion),
             (Inputs { knows_effects: false, backlog: backlog(1, false), ..busy }, Decision::Propose),
-            (Inputs { now: now + 2 * OVERDUE_AFTER, ..busy }, Decision::AwaitCompletion),
+            (Inputs { now: now + 2 * OVERDUE_THRESHOLD, ..busy }, Decision::AwaitCompletion),
             (Inputs { entries_in_flight: 32, ..busy }, Decision::AwaitCompletion),
             (Inputs { pacer: &loopback, ..busy }, Decision::AwaitFullEntry),
             (Inputs { pacer: &loopback, backlog: backlog(100, true), ..busy }, Decision::Propose),

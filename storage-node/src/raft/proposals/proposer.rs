@@ -13,7 +13,7 @@ use proto::v1::effects::Base;
 use proto::v1::{CommandBatch, command};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::decision::{Decision, Inputs, OVERDUE_AFTER, decide};
+use super::decision::{Decision, Inputs, OVERDUE_THRESHOLD, decide};
 use super::pacer::Pacer;
 use super::{EvaluationDriver, MAX_ENTRY_BYTES, Proposals, STALL_TIMEOUT, submit};
 use crate::admission::EntryLimits;
@@ -163,7 +163,7 @@ impl Proposer {
 
     /// Waits until the table and the node may have the next entry in flight.
     async fn turn(&self, limits: Limits, round_trip: Duration, effect_bytes: usize) -> Option<EntryTurn> {
-        let (table, lifetime) = (self.table?, round_trip + OVERDUE_AFTER);
+        let (table, lifetime) = (self.table?, round_trip + OVERDUE_THRESHOLD);
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
         let bytes = || {
             self.proposals

@@ -18,7 +18,7 @@ use super::splitting::{CHILD as UPPER, PARENT as LOWER, SPLIT_BUCKET, TestCluste
 use crate::raft::Group;
 use crate::raft::network::tests::node::node_id;
 
-type Written = BTreeMap<String, String>;
+type WrittenItems = BTreeMap<String, String>;
 
 impl TestCluster {
     fn advance(&mut self, from: Stage, to: Stage, since: u64) {
@@ -103,7 +103,7 @@ impl TestCluster {
     }
 
     /// Checks that only the merged partition is left, with all writes.
-    async fn check_merged(&self, written: &Written) {
+    async fn check_merged(&self, written: &WrittenItems) {
         let holders: Vec<_> = self.running_hosts().filter(|host| host.groups.get(LOWER).is_some()).collect();
         assert!(holders.len() >= 3, "{} replicas", holders.len());
         eventually("all replicas have applied the same entries", || {
@@ -123,8 +123,8 @@ impl TestCluster {
 }
 
 /// Two adjacent partitions with data, on three of these nodes.
-async fn two_partitions_on(nodes: u8) -> (TestCluster, Written) {
-    let (world, mut written) = (TestCluster::with_partitions(nodes, 2).await, Written::new());
+async fn two_partitions_on(nodes: u8) -> (TestCluster, WrittenItems) {
+    let (world, mut written) = (TestCluster::with_partitions(nodes, 2).await, WrittenItems::new());
     world.leader(UPPER).await;
     write_all(&world, &mut written, "before", true).await;
     (world, written)

@@ -60,10 +60,10 @@ async fn lose_two_nodes() -> TestCluster {
         let commands = vec![Command { command: Some(logged_put(last.index + 1, 1_000, "unconfirmed", "2")) }];
         let data = EntryData(CommandBatch { clock_ms: 1, commands }.encode_to_vec().into());
         let next = log_id_of(LogPosition::new(last.term, last.index + 1));
-        let (tell, told) = TypeConfig::oneshot();
+        let (sender, receiver) = TypeConfig::oneshot();
         let entry = Entry::new(next, EntryPayload::Normal(data));
-        log.append(vec![entry], IOFlushed::signal(tell)).await.unwrap();
-        told.await.unwrap().unwrap();
+        log.append(vec![entry], IOFlushed::signal(sender)).await.unwrap();
+        receiver.await.unwrap().unwrap();
     }
     host.start_again().await;
     await_configuration(host).await;

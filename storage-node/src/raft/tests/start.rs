@@ -22,9 +22,9 @@ use crate::raft::type_config::{Entry, LogId, TypeConfig, log_id_of};
 
 async fn append(store: &mut LogStore, term: u64, indexes: std::ops::Range<u64>) {
     let entries = indexes.map(|index| Entry::new(LogId::new_term_index(term, index), EntryPayload::Blank));
-    let (tell, told) = TypeConfig::oneshot();
-    store.append(entries.collect::<Vec<_>>(), IOFlushed::signal(tell)).await.unwrap();
-    told.await.unwrap().unwrap();
+    let (sender, receiver) = TypeConfig::oneshot();
+    store.append(entries.collect::<Vec<_>>(), IOFlushed::signal(sender)).await.unwrap();
+    receiver.await.unwrap().unwrap();
 }
 
 /// A replica accepted entries from a deposed leader, then entries from its successor, which were
@@ -62,10 +62,10 @@ async fn a_log_that_agrees_with_the_state_stays() {
     let mut store = log.store(GROUP, ReplicaId(1)).unwrap();
     append(&mut store, 1, 0..11).await;
     for applied in [None, Some(LogId::new_term_index(1, 3)), Some(LogId::new_term_index(1, 10))] {
-        store.drop_overruled(applied).unwrap();
+        store.drop_superseded(applied).unwrap();
         assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(LogId::new_term_index(1, 10)));
     }
     // Raft handles this gap by itself.
-    store.drop_overruled(Some(LogId::new_term_index(2, 20))).unwrap();
+    store.drop_superseded(Some(LogId::new_term_index(2, 20))).unwrap();
     assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(LogId::new_term_index(1, 10)));
 }

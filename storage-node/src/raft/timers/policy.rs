@@ -14,7 +14,7 @@ const HIBERNATION_INTERVAL: Duration = Duration::from_secs(20);
 /// How long its followers wait for one. A leader can fail although its node responds.
 const HIBERNATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// A follower waits this much longer while its own node or that of its leader is starved.
-const STARVED_GRACE: Duration = STARVED_TIMEOUT.saturating_mul(2);
+const STARVATION_GRACE_PERIOD: Duration = STARVED_TIMEOUT.saturating_mul(2);
 /// It also waits for this multiple of the announced delay, which has grown since the last ping.
 const DELAY_FACTOR: u32 = 2;
 /// A heartbeat is sent a little after its check. So the next one is due earlier by this part of the interval.
@@ -84,7 +84,7 @@ pub(super) fn follower(
     }
     // Raft adds its random timeout to the shorter one, which is the lease.
     let timeout = if messages.hibernates(term) { HIBERNATION_TIMEOUT } else { timing.election_timeout_max };
-    let grace = if leader.is_slow { STARVED_GRACE } else { Duration::ZERO };
+    let grace = if leader.is_slow { STARVATION_GRACE_PERIOD } else { Duration::ZERO };
     Need::at(heard_at + timeout + grace + leader.heartbeat_delay * DELAY_FACTOR, now)
 }
 

@@ -33,7 +33,7 @@ const MAX_LOCAL_RETRY_PAUSE: Duration = Duration::from_hours(24);
 type LocalRetries = Mutex<HashMap<PartitionId, (Instant, Duration)>>;
 
 /// Whether another replica has a copy.
-enum Fetched {
+enum FetchOutcome {
     Copy(StateCopy),
     /// A source exists, but is busy, or this disk has no room.
     Later,
@@ -90,9 +90,9 @@ impl Repair {
             }
         }
         let copy = match self.fetch(damaged, &map, &others).await? {
-            Fetched::Copy(copy) => copy,
-            Fetched::Later => return Ok(true),
-            Fetched::NoSource(mut reasons) => {
+            FetchOutcome::Copy(copy) => copy,
+            FetchOutcome::Later => return Ok(true),
+            FetchOutcome::NoSource(mut reasons) => {
                 let is_due = others.is_empty() || damaged.since.elapsed() >= OTHER_REPLICA_TIMEOUT;
                 let last = retries.lock().get(&damaged.group).copied();
                 if !is_due || last.is_some_and(|(at, _)| clock::now() < at) {
@@ -148,7 +148,7 @@ impl Repair {
         damaged: &DamagedReplica,
         map: &MapCache,
         others: &[NodeId],
-    ) -> Result<Fetched, RepairError> {
+    ) -> Result<FetchOutcome, RepairError> {
         let request = self.groups.copy_request(damaged, map)?;
         let (mut reasons, mut is_busy) = (Vec::new(), false);
         // The same source may fail again and again.
@@ -162,15 +162,15 @@ impl Repair {
                 Ok(snapshot) => {
                     self.damage.set_has_source(damaged.group.0, true);
                     if !self.disk.has_room_for_replica(snapshot.head.bytes) {
-                        return Ok(Fetched::Later);
+                        return Ok(FetchOutcome::Later);
                     }
-                    return StateCopy::receive(snapshot).await.map(Fetched::Copy);
+                    return StateCopy::receive(snapshot).await.map(FetchOutcome::Copy);
                 }
                 Err(status) if status.code() == Code::ResourceExhausted => is_busy = true,
                 Err(status) => reasons.push(format!("{}: {}", map.name_of(*node), status.message())),
             }
         }
-        Ok(if is_busy { Fetched::Later } else { Fetched::NoSource(reasons) })
+        Ok(if is_busy { FetchOutcome::Later } else { FetchOutcome::NoSource(reasons) })
     }
 
     async fn copy_from_own_data(

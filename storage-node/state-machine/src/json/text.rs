@@ -284,7 +284,7 @@ struct Validator<'a> {
 }
 
 /// The next expected token.
-enum Expected {
+enum ExpectedToken {
     Value,
     /// After a value: a comma or the end of the enclosing container.
     After,
@@ -293,33 +293,33 @@ enum Expected {
 impl Validator<'_> {
     fn value(&mut self) -> Result<(), JsonError> {
         let mut open: Vec<u8> = Vec::new();
-        let mut next = Expected::Value;
+        let mut next = ExpectedToken::Value;
         loop {
             self.skip_blanks();
             match next {
-                Expected::Value => match self.peek() {
+                ExpectedToken::Value => match self.peek() {
                     Some(b'[') => {
                         self.open(&mut open, b']')?;
                         if self.take(b']') {
                             open.pop();
-                            next = Expected::After;
+                            next = ExpectedToken::After;
                         }
                     }
                     Some(b'{') => {
                         self.open(&mut open, b'}')?;
                         if self.take(b'}') {
                             open.pop();
-                            next = Expected::After;
+                            next = ExpectedToken::After;
                         } else {
                             self.name()?;
                         }
                     }
                     _ => {
                         self.scalar()?;
-                        next = Expected::After;
+                        next = ExpectedToken::After;
                     }
                 },
-                Expected::After => match (open.last().copied(), self.peek()) {
+                ExpectedToken::After => match (open.last().copied(), self.peek()) {
                     (None, _) => return Ok(()),
                     (Some(end), Some(found)) if end == found => {
                         self.at += 1;
@@ -331,14 +331,14 @@ impl Validator<'_> {
                             self.skip_blanks();
                             self.name()?;
                         }
-                        next = Expected::Value;
+                        next = ExpectedToken::Value;
                     }
                     (Some(b'}'), _) => return Err(self.error("expected `,` or `}`")),
                     (Some(_), _) => return Err(self.error("expected `,` or `]`")),
                 },
             }
             // A top-level value ends here.
-            if open.is_empty() && matches!(next, Expected::After) {
+            if open.is_empty() && matches!(next, ExpectedToken::After) {
                 return Ok(());
             }
         }

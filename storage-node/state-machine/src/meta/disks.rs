@@ -48,7 +48,7 @@ pub fn next_eviction(state: &MetaState, observed: &ObservedReports<'_>) -> Optio
                 partition.replica_on(*to).is_none()
                     && !is_failing(reports, *to)
                     && fits_below(reports, *to, MAX_RECEIVING_PERCENT, group.approximate_bytes)
-                    && crowding(state, partition, from, *to) <= crowding(state, partition, from, from)
+                    && colocation(state, partition, from, *to) <= colocation(state, partition, from, from)
             });
             let to = fitting.max_by_key(|to| room_of(reports, *to))?;
             Some(Move::Replace { partition: partition.id, replica, from, to })
@@ -125,7 +125,7 @@ fn load_of(reports: &Reports, node: NodeId) -> Option<NodeLoad> {
 }
 
 /// How many of the replicas that stay share the host and the zone of a node.
-fn crowding(state: &MetaState, partition: &Partition, leaving: NodeId, node: NodeId) -> (usize, usize) {
+fn colocation(state: &MetaState, partition: &Partition, leaving: NodeId, node: NodeId) -> (usize, usize) {
     let nodes = &state.map().nodes;
     let staying = partition.replicas.iter().filter(|replica| replica.node != leaving);
     let staying: Vec<&Node> = staying.filter_map(|replica| nodes.get(&replica.node)).collect();

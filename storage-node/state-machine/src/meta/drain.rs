@@ -17,7 +17,7 @@ const MAX_BLOCKING_PARTITIONS: usize = 32;
 
 /// The replicas and leaders that a node still has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Remaining {
+pub struct RemainingReplicas {
     /// Replicas of partitions, including learners.
     pub replicas: usize,
     /// Partitions whose leader is on the node.
@@ -39,9 +39,9 @@ pub struct CanRestart {
 }
 
 /// Counts the replicas and leaders that a node still has.
-pub fn remaining(state: &MetaState, groups: &Groups<'_>, node: NodeId) -> Remaining {
+pub fn remaining(state: &MetaState, groups: &Groups<'_>, node: NodeId) -> RemainingReplicas {
     let held = state.map().partitions.values().filter(|partition| partition.replica_on(node).is_some());
-    Remaining {
+    RemainingReplicas {
         replicas: held.count(),
         leaders: groups.leader_count(node),
         meta: state.meta().replica_on(node).is_some(),
@@ -332,8 +332,14 @@ mod tests {
         let (state, reports) = case(|_| {});
         let alive = (1..=3).map(node).collect();
         let groups = reports.groups(&alive);
-        assert_eq!(remaining(&state, &groups, node(1)), Remaining { replicas: 1, leaders: 0, meta: true });
-        assert_eq!(remaining(&state, &groups, node(2)), Remaining { replicas: 1, leaders: 1, meta: false });
+        assert_eq!(
+            remaining(&state, &groups, node(1)),
+            RemainingReplicas { replicas: 1, leaders: 0, meta: true }
+        );
+        assert_eq!(
+            remaining(&state, &groups, node(2)),
+            RemainingReplicas { replicas: 1, leaders: 1, meta: false }
+        );
         assert!(!is_empty(&state, node(2)));
         assert!(is_empty(&cluster(2), node(2)));
     }

@@ -215,7 +215,7 @@ pub fn next_merges(state: &MetaState, alive: &BTreeSet<NodeId>) -> Vec<StartMerg
 
 /// The next step to place the replicas of both partitions on the same nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Gathering {
+pub enum GatherStep {
     /// Move a replica.
     Move(Move),
     /// All replicas are in place and healthy.
@@ -236,10 +236,10 @@ pub struct Pair<'a> {
 }
 
 /// Decides the next step.
-pub fn gather(state: &MetaState, pair: Pair<'_>, alive: &BTreeSet<NodeId>, max_lag: u64) -> Gathering {
+pub fn gather(state: &MetaState, pair: Pair<'_>, alive: &BTreeSet<NodeId>, max_lag: u64) -> GatherStep {
     let Pair { lower: (lower, _), upper: (upper, _) } = pair;
     if let Err(why) = state.can_gather(lower, upper) {
-        return Gathering::Abort(why);
+        return GatherStep::Abort(why);
     }
     // Without a requested number, the merge was started by the rebalancer.
     let needed = state.tables.get(&lower.table).map_or(0, |details| match details.wanted_partitions {
@@ -247,11 +247,11 @@ pub fn gather(state: &MetaState, pair: Pair<'_>, alive: &BTreeSet<NodeId>, max_l
         wanted => wanted,
     });
     if state.planned_ranges(lower.table).len() < needed as usize {
-        return Gathering::Abort("the table needs more partitions again".to_owned());
+        return GatherStep::Abort("the table needs more partitions again".to_owned());
     }
     let moving = state.moving();
     if moving.contains(&lower.id) || moving.contains(&upper.id) {
-        return Gathering::Wait("a replica is being moved");
+        return GatherStep::Wait("a replica is being moved");
     }
     let (here, there) = (nodes_of(lower), nodes_of(upper));
     let stray = upper.replicas.iter().find(|replica| !here.contains(&replica.node));
@@ -259,26 +259,26 @@ pub fn gather(state: &MetaState, pair: Pair<'_>, alive: &BTreeSet<NodeId>, max_l
         if !alive.contains(to) {
             // A new metadata leader has no reports yet.
             return match pair.lower.1 {
-                Some(_) => Gathering::Abort("a node for the merged partition is unreachable".to_owned()),
-                None => Gathering::Wait("a partition has no reachable leader"),
+                Some(_) => GatherStep::Abort("a node for the merged partition is unreachable".to_owned()),
+                None => GatherStep::Wait("a partition has no reachable leader"),
             };
         }
         let (partition, replica, from) = (upper.id, replica.id, replica.node);
-        return Gathering::Move(Move::Replace { partition, replica, from, to: *to });
+        return GatherStep::Move(Move::Replace { partition, replica, from, to: *to });
     }
     for (partition, report) in [pair.lower, pair.upper] {
-        let Some(report) = report else { return Gathering::Wait("a partition has no reachable leader") };
+        let Some(report) = report else { return GatherStep::Wait("a partition has no reachable leader") };
         let view = GroupView::new(partition, report, alive, max_lag);
         let voters = state.voters_of(partition.id);
         if view.next_change_to(&voters) != VoterChange::Done || !view.learners().is_empty() {
-            return Gathering::Wait("the replicas of a group differ from the map");
+            return GatherStep::Wait("the replicas of a group differ from the map");
         }
         let all_alive = partition.replicas.iter().all(|replica| alive.contains(&replica.node));
         if !all_alive || !voters.iter().all(|voter| view.is_healthy(*voter)) {
-            return Gathering::Wait("a replica is behind or unreachable");
+            return GatherStep::Wait("a replica is behind or unreachable");
         }
     }
-    Gathering::Ready
+    GatherStep::Ready
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use super::voter_change::{GroupView, LeaderStep, VoterChange};
 
 /// Observed state that is not in the records.
 #[derive(Debug, Clone, Copy)]
-pub struct MetaObserved<'a> {
+pub struct MetaObservation<'a> {
     /// The meta group's own report. This node is its leader (see [`GroupView`]).
     pub group: &'a GroupReport,
     /// The nodes with a recent report.
@@ -86,7 +86,7 @@ pub fn desired_voters(serving: usize) -> usize {
 }
 
 /// The next change; none: the membership is as desired, or no change is possible now.
-pub fn next_change(state: &MetaState, observed: &MetaObserved<'_>) -> Option<MetaChange> {
+pub fn next_change(state: &MetaState, observed: &MetaObservation<'_>) -> Option<MetaChange> {
     let meta = state.meta();
     let view = GroupView::new(meta, observed.group, observed.alive, observed.max_lag);
     let voters = view.voters();
@@ -131,7 +131,7 @@ fn recorded_voters(state: &MetaState) -> BTreeSet<ReplicaId> {
 
 /// The nodes that should have the voters. If there are too few candidates, the current voters stay,
 /// even where they should not: the group never shrinks before it has grown.
-fn desired_nodes(state: &MetaState, observed: &MetaObserved<'_>) -> BTreeSet<NodeId> {
+fn desired_nodes(state: &MetaState, observed: &MetaObservation<'_>) -> BTreeSet<NodeId> {
     let nodes = &state.map().nodes;
     let size = desired_voters(state.serving_nodes().count());
     let voting: BTreeSet<NodeId> = state.meta().voters().map(|voter| voter.node).collect();

@@ -67,7 +67,7 @@ impl Default for MovePolicy {
 
 /// Observed state that is not in the records of the meta group.
 #[derive(Debug, Clone, Copy)]
-pub struct Observed<'a> {
+pub struct MoveObservation<'a> {
     /// The report of the partition's leader (see [`GroupView`]); none: there is no leader, or it
     /// does not respond.
     pub group: Option<&'a GroupReport>,
@@ -182,7 +182,7 @@ impl fmt::Display for Step {
 pub fn next_step(
     state: &MetaState,
     record: &MoveRecord,
-    observed: &Observed<'_>,
+    observed: &MoveObservation<'_>,
     policy: &MovePolicy,
 ) -> Step {
     let Some(partition) = state.map().partitions.get(&record.partition()) else {
@@ -233,7 +233,7 @@ fn first_step(state: &MetaState, record: &MoveRecord) -> Step {
 }
 
 /// The reason why the target node can no longer get the replica.
-fn lost_target(state: &MetaState, record: &MoveRecord, observed: &Observed<'_>) -> Option<String> {
+fn lost_target(state: &MetaState, record: &MoveRecord, observed: &MoveObservation<'_>) -> Option<String> {
     let node = record.order.to()?;
     if !state.is_serving(node) {
         Some(format!("{} is no longer a serving node", state.name_of(node)))
@@ -269,7 +269,7 @@ fn target_voters(record: &MoveRecord) -> BTreeSet<ReplicaId> {
 fn change_voters(
     state: &MetaState,
     record: &MoveRecord,
-    observed: &Observed<'_>,
+    observed: &MoveObservation<'_>,
     view: &GroupView<'_>,
 ) -> Step {
     let target = target_voters(record);
@@ -313,7 +313,7 @@ fn transfer(
     state: &MetaState,
     partition: &Partition,
     (from, to): (NodeId, NodeId),
-    observed: &Observed<'_>,
+    observed: &MoveObservation<'_>,
     view: Option<&GroupView<'_>>,
     policy: &MovePolicy,
 ) -> Result<Step, Step> {
@@ -374,7 +374,7 @@ pub fn runnable(state: &MetaState, policy: &MovePolicy, is_led: impl Fn(Partitio
 pub fn repair_step(
     state: &MetaState,
     partition: &Partition,
-    observed: &Observed<'_>,
+    observed: &MoveObservation<'_>,
     policy: &MovePolicy,
 ) -> Option<LeaderStep> {
     let view = GroupView::new(partition, observed.group?, observed.alive, policy.max_lag);

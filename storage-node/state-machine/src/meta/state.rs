@@ -188,7 +188,7 @@ pub(super) struct Counters {
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Applied {
+pub struct ApplyOutcome {
     /// The response to the proposer.
     pub result: MetaResult,
     /// The changed records, to be written to disk.
@@ -259,7 +259,7 @@ impl Default for MetaState {
 
 impl MetaState {
     /// Applies a command with the time of its log entry, which its events get. 0: it adds no events.
-    pub fn apply_at(&mut self, command: MetaCommand, clock_ms: u64) -> Result<Applied, UnknownCommand> {
+    pub fn apply_at(&mut self, command: MetaCommand, clock_ms: u64) -> Result<ApplyOutcome, UnknownCommand> {
         self.command_ms = clock_ms;
         let applied = self.apply(command);
         self.command_ms = 0;
@@ -268,7 +268,7 @@ impl MetaState {
 
     /// Applies a command. This is deterministic: the same commands produce the same state, results
     /// and records on every replica.
-    pub fn apply(&mut self, command: MetaCommand) -> Result<Applied, UnknownCommand> {
+    pub fn apply(&mut self, command: MetaCommand) -> Result<ApplyOutcome, UnknownCommand> {
         let command = command.command.ok_or(UnknownCommand)?;
         let next_replica = self.cluster.is_some().then_some(self.counters.replica);
         let outcome = match command {
@@ -315,7 +315,7 @@ impl MetaState {
                 already: false,
             },
         };
-        Ok(Applied { result: answer, changes })
+        Ok(ApplyOutcome { result: answer, changes })
     }
 
     /// The id of the cluster; none until it is initialised.

@@ -100,10 +100,10 @@ pub fn nodes(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<NodeStatu
     nodes
         .into_iter()
         .map(|node| NodeStatus {
-            security: observed.reports.last_report(node.id).and_then(|heard| heard.report.security.clone()),
+            security: observed.reports.last_report(node.id).and_then(|last| last.report.security.clone()),
             damage: observed.reports.damage(node.id).cloned(),
             entry: state.node_entry(node.id),
-            load: observed.reports.last_report(node.id).and_then(|heard| heard.report.load),
+            load: observed.reports.last_report(node.id).and_then(|last| last.report.load),
             alive: alive.contains(&node.id),
             last_heartbeat_ms_ago: observed.reports.outage_ms(node.id, observed.now_ms),
             silence_ms: observed.reports.silence_ms(node.id, observed.now_ms),
@@ -112,7 +112,7 @@ pub fn nodes(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<NodeStatu
             version: observed
                 .reports
                 .last_report(node.id)
-                .map(|heard| heard.report.version.clone())
+                .map(|last| last.report.version.clone())
                 .unwrap_or_default(),
             entries_behind: behind.get(&node.id).copied().unwrap_or_default(),
             assigned_replicas: assigned.get(&node.id).copied().unwrap_or_default(),
@@ -150,7 +150,7 @@ fn entries_behind(
 
 /// Which cluster settings a node overrides, and which need a restart.
 pub fn settings_report(observed: &ObservedReports<'_>, node: NodeId) -> SettingsReport {
-    observed.reports.last_report(node).and_then(|heard| heard.report.settings.clone()).unwrap_or_default()
+    observed.reports.last_report(node).and_then(|last| last.report.settings.clone()).unwrap_or_default()
 }
 
 /// The status of all partitions except those of restore tests, or of those of one table, sorted by table and

@@ -50,7 +50,7 @@ pub struct Indexes {
     group: PartitionId,
     /// Sorted by id.
     list: Vec<Index>,
-    pending: Pending,
+    pending: PendingChanges,
     changed: bool,
 }
 
@@ -63,7 +63,7 @@ struct Index {
 
 /// Changes that are not written yet.
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingChanges {
     changes: Changes,
     /// Changed claims on unique values.
     claims: BTreeMap<Bytes, Claim>,
@@ -134,7 +134,7 @@ impl Indexes {
             kept.push(Index { definition, record });
         }
         kept.sort_by_key(|kept| kept.definition.id);
-        Ok(Self { group, list: kept, pending: Pending::default(), changed: true })
+        Ok(Self { group, list: kept, pending: PendingChanges::default(), changed: true })
     }
 
     /// Whether any index must be maintained.
@@ -349,7 +349,7 @@ impl Index {
     }
 }
 
-impl Pending {
+impl PendingChanges {
     fn bytes(&self) -> usize {
         self.changes.bytes() + CHANGE_OVERHEAD_BYTES * self.changes.count() + self.claim_bytes
     }

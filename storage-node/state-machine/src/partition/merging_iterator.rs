@@ -177,11 +177,11 @@ mod tests {
     use crate::memory::MemoryState;
 
     /// A state whose iterators must be closed at some keys, and whose seeker gives up at others.
-    struct Difficult<'a>(&'a MemoryState);
-    struct Large<'a>(Box<dyn StateIterator + 'a>);
+    struct LimitedState<'a>(&'a MemoryState);
+    struct LargeValueIterator<'a>(Box<dyn StateIterator + 'a>);
     struct Seeker<'a>(&'a MemoryState, Option<Box<dyn StateIterator + 'a>>);
 
-    impl StateView for Difficult<'_> {
+    impl StateView for LimitedState<'_> {
         fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
             self.0.get(key)
         }
@@ -191,7 +191,7 @@ mod tests {
             range: &KeyRange,
             reverse: bool,
         ) -> StateResult<Box<dyn StateIterator + 'a>> {
-            Ok(Box::new(Large(self.0.iterate(range, reverse)?)))
+            Ok(Box::new(LargeValueIterator(self.0.iterate(range, reverse)?)))
         }
 
         fn seeker<'a>(&'a self, _: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
@@ -199,7 +199,7 @@ mod tests {
         }
     }
 
-    impl StateIterator for Large<'_> {
+    impl StateIterator for LargeValueIterator<'_> {
         fn current(&self) -> Option<(&[u8], &[u8])> {
             self.0.current()
         }
@@ -233,7 +233,7 @@ mod tests {
             }
             state.write(changes).unwrap();
             let ranges = (0..9).map(|bucket| keys::data_of(TableId(1), BucketRange { first: Bucket(bucket), last: Bucket(bucket) }));
-            let (state, expected) = (Difficult(&state), if is_short { 1 } else { 1_000 });
+            let (state, expected) = (LimitedState(&state), if is_short { 1 } else { 1_000 });
             let mut merged = MergingIterator::new(&state, ranges.collect(), reverse, expected).unwrap();
             let mut values = Vec::new();
             while let Some((_, value)) = merged.next().unwrap() {

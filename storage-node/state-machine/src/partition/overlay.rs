@@ -16,7 +16,7 @@ use crate::keys;
 /// Changes that are not written to the database yet.
 #[derive(Debug, Default)]
 pub struct Overlay {
-    pending: HashMap<Bytes, Pending>,
+    pending: HashMap<Bytes, PendingItem>,
     /// Changes of tree nodes and of the expiry index, in their order. Replicas never read those.
     records: Changes,
     bytes: usize,
@@ -25,7 +25,7 @@ pub struct Overlay {
 }
 
 #[derive(Debug, Clone)]
-struct Pending {
+struct PendingItem {
     bucket: Bucket,
     item: Option<StoredItem>,
 }
@@ -75,7 +75,7 @@ impl Overlay {
     /// Sets the item of a key; `None` removes it.
     pub fn set(&mut self, key: Bytes, bucket: Bucket, item: Option<StoredItem>) {
         self.bytes += key.len() + item.as_ref().map_or(0, |item| item.value.len()) + 64;
-        self.pending.insert(key, Pending { bucket, item });
+        self.pending.insert(key, PendingItem { bucket, item });
     }
 
     /// The pending changes of tree nodes and of the expiry index.
@@ -110,7 +110,7 @@ impl Overlay {
         for bucket in std::mem::take(&mut self.cleared) {
             changes.delete_range(keys::items_of(descriptor.table, bucket));
         }
-        for (key, Pending { bucket, item }) in self.pending.drain() {
+        for (key, PendingItem { bucket, item }) in self.pending.drain() {
             if let Some(old) = descriptor.layout.old_place_of(bucket) {
                 changes.delete(keys::item(descriptor.table, old, &key));
             }

@@ -187,7 +187,7 @@ impl Connection {
         let path = method.parse().map_err(|_| Status::internal("the path is invalid"))?;
         let mut grpc = Grpc::new(self.0.clone());
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(grpc.streaming(request, path, Encoded).await?.into_inner())
+        Ok(grpc.streaming(request, path, RawCodec).await?.into_inner())
     }
 
     /// Calls a method, and returns how its first response begins.
@@ -216,9 +216,9 @@ impl Connection {
 }
 
 /// Sends and receives messages that are already encoded.
-struct Encoded;
+struct RawCodec;
 
-impl Codec for Encoded {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -233,7 +233,7 @@ impl Codec for Encoded {
     }
 }
 
-impl Encoder for Encoded {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -243,7 +243,7 @@ impl Encoder for Encoded {
     }
 }
 
-impl Decoder for Encoded {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

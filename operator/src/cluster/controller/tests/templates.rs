@@ -83,8 +83,10 @@ async fn an_operator_upgrade_keeps_the_image_of_an_unfinished_deployment() {
 #[test]
 fn a_first_version_that_was_never_healthy_is_dropped_with_the_next_change() {
     let claims = vec![Claim { node: Some(placement::NodeId(node(0))), ..Claim::default() }];
-    let found =
-        ClusterState { observed: Observed { claims, ..Observed::default() }, ..ClusterState::default() };
+    let found = ClusterState {
+        observed: ObservedCluster { claims, ..ObservedCluster::default() },
+        ..ClusterState::default()
+    };
     let mut resource = resource(3);
     let mut recorded = |generation: i64, version: Option<&str>| {
         resource.metadata.generation = Some(generation);
@@ -117,7 +119,7 @@ fn an_image_change_that_reached_some_pools_is_rolled_back_in_all() {
     let claims = vec![Claim { node: Some(placement::NodeId(node(0))), ..Claim::default() }];
     let found = ClusterState {
         sets,
-        observed: Observed { claims, ..Observed::default() },
+        observed: ObservedCluster { claims, ..ObservedCluster::default() },
         ..ClusterState::default()
     };
     let mut resource = resource(3);

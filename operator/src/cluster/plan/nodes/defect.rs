@@ -7,7 +7,7 @@ use crds::conditions::Reason;
 
 use super::roster::Roster;
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Observed, Seat};
+use crate::cluster::observed::{Identity, ObservedCluster, Seat};
 use crate::cluster::plan::{DrainReason, Problem};
 use crate::dataplane::NodeView;
 
@@ -16,7 +16,12 @@ use crate::dataplane::NodeView;
 const MIN_UNREACHABLE_SECONDS: u64 = 5;
 
 /// Why a node is replaced. None: it is not.
-pub fn defect(intent: &Intent, observed: &Observed, seat: &Seat, node: &NodeView) -> Option<DrainReason> {
+pub fn defect(
+    intent: &Intent,
+    observed: &ObservedCluster,
+    seat: &Seat,
+    node: &NodeView,
+) -> Option<DrainReason> {
     let has_other_identity = observed.pod(seat).is_some_and(|pod| match pod.identity {
         Identity::NoCluster => true,
         Identity::Node(other) => other != node.id,
@@ -66,7 +71,7 @@ pub fn unrepaired(roster: &Roster<'_>) -> Option<Problem> {
     })
 }
 
-fn is_lost(intent: &Intent, observed: &Observed, seat: &Seat, node: &NodeView) -> bool {
+fn is_lost(intent: &Intent, observed: &ObservedCluster, seat: &Seat, node: &NodeView) -> bool {
     // A new metadata leader counts the seconds from the beginning.
     let mut placements = observed.sets.values().filter_map(|set| set.placement.as_ref());
     let has_replacement = placements.any(|placement| placement.replaces.contains(&node.name));
@@ -75,7 +80,7 @@ fn is_lost(intent: &Intent, observed: &Observed, seat: &Seat, node: &NodeView) -
 }
 
 /// Whether an unreachable node is only restarting. Each reason ends after a timeout.
-pub fn is_expected_back(intent: &Intent, observed: &Observed, seat: &Seat, node: &NodeView) -> bool {
+pub fn is_expected_back(intent: &Intent, observed: &ObservedCluster, seat: &Seat, node: &NodeView) -> bool {
     let Some(pod) = observed.pod(seat) else { return observed.overdue_pod(&seat.pool).is_none() };
     if observed.is_on_lost_machine(pod) || observed.is_stranded(pod) {
         return false;

@@ -6,7 +6,7 @@ use placement::NodeId;
 
 use super::defect::defect;
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Machine, Observed, Seat};
+use crate::cluster::observed::{Identity, Machine, ObservedCluster, Seat};
 use crate::cluster::plan::DrainReason;
 use crate::dataplane::{ClusterView, NodeView};
 
@@ -16,7 +16,7 @@ const META_GROUP_NODES: u32 = 3;
 /// All seats of a cluster. Each is in exactly one of the lists.
 pub struct Roster<'a> {
     pub intent: &'a Intent,
-    pub observed: &'a Observed,
+    pub observed: &'a ObservedCluster,
     pub view: &'a ClusterView,
     pub members: Vec<Member<'a>>,
     /// Seats whose node has not joined yet. They have no data.
@@ -40,13 +40,13 @@ pub struct Member<'a> {
 
 /// The numbers of staying nodes in the place of a member, including itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Crowding {
+pub struct Colocation {
     pub on_machine: usize,
     pub in_zone: usize,
 }
 
 impl<'a> Roster<'a> {
-    pub fn new(intent: &'a Intent, observed: &'a Observed, view: &'a ClusterView) -> Self {
+    pub fn new(intent: &'a Intent, observed: &'a ObservedCluster, view: &'a ClusterView) -> Self {
         let members = view.nodes.values().filter_map(|node| {
             let seat = intent.seat_of(&node.name)?;
             let (machine, zone) = observed.place_of(node);
@@ -89,8 +89,8 @@ impl<'a> Roster<'a> {
         self.intent.nodes() < self.view.max_replicas()
     }
 
-    pub fn crowding(&self, member: &Member<'_>) -> Crowding {
-        Crowding {
+    pub fn colocation(&self, member: &Member<'_>) -> Colocation {
+        Colocation {
             on_machine: self.staying().filter(|other| other.machine == member.machine).count(),
             in_zone: self.staying().filter(|other| other.zone == member.zone).count(),
         }
@@ -161,7 +161,7 @@ impl<'a> Roster<'a> {
             let chosen = eligible.max_by_key(|(_, member)| {
                 let is_lost =
                     !member.node.alive && member.node.unreachable_seconds >= self.intent.repair.delay;
-                (member.node.is_leaving(), is_lost, self.crowding(member), &member.seat)
+                (member.node.is_leaving(), is_lost, self.colocation(member), &member.seat)
             });
             let Some((index, _)) = chosen else { return };
             self.members[index].leaves = Some(DrainReason::Surplus);

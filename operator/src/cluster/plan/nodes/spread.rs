@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crds::cluster::RebalanceMode;
 
 use super::candidate::failed_machine;
-use super::roster::{Crowding, Member, Roster};
+use super::roster::{Colocation, Member, Roster};
 use crate::cluster::intent::PoolIntent;
 use crate::cluster::observed::Placement;
 
@@ -38,8 +38,8 @@ pub fn improvement(roster: &Roster<'_>, pool: &PoolIntent) -> Option<Improvement
     if !pool.is_spread || !is_settled || roster.is_declared_too_small() {
         return None;
     }
-    let member = members().max_by_key(|member| roster.crowding(member))?;
-    let Crowding { on_machine, in_zone } = roster.crowding(member);
+    let member = members().max_by_key(|member| roster.colocation(member))?;
+    let Colocation { on_machine, in_zone } = roster.colocation(member);
     let machines = &roster.observed.machines;
     let occupied: BTreeSet<&str> = roster.staying().map(|member| member.machine).collect();
     let mut free = roster.free_machines(&pool.name);

@@ -4,7 +4,7 @@ use insta::assert_snapshot;
 use placement::NodeState;
 
 use super::world::{World, id, pool, seat};
-use crate::cluster::observed::{Identity, Observed, Running};
+use crate::cluster::observed::{CurrentRun, Identity, ObservedCluster};
 use crate::cluster::plan::plan;
 use crate::dataplane::DataPlane;
 
@@ -36,7 +36,7 @@ fn a_node_that_opens_its_data_is_not_replaced() {
     let mut world = World::settled(4);
     let pod = world.pod_mut("kv-a-1-0");
     (pod.ready, pod.created, pod.identity) = (false, 0, Identity::Unknown);
-    pod.running = Some(Running { since: 0, has_started: false });
+    pod.running = Some(CurrentRun { since: 0, has_started: false });
     let node = world.node_mut("kv-a-1-0");
     (node.alive, node.unreachable_seconds) = (false, 10_000);
     assert!(world.plan().is_empty(), "{}", world.plan());
@@ -112,7 +112,7 @@ fn a_node_that_has_just_joined_is_not_replaced() {
 fn no_recovery_is_advised_for_nodes_that_open_their_data() {
     let mut world = World::settled(5);
     for name in ["kv-a-2-0", "kv-a-3-0"] {
-        world.pod_mut(name).running = Some(Running { since: 0, has_started: false });
+        world.pod_mut(name).running = Some(CurrentRun { since: 0, has_started: false });
     }
     world.settle();
     world.wait(1_000);
@@ -213,7 +213,7 @@ fn an_operator_that_exits_at_any_step_resumes_there() {
             world.run_until(100, |step| *step == last);
             world.run(100);
             let summary = |world: &World| {
-                let Observed { pods, claims, sets, templates, .. } = world.observed.clone();
+                let ObservedCluster { pods, claims, sets, templates, .. } = world.observed.clone();
                 let pods: Vec<_> = pods.into_iter().map(|pod| (pod.name, pod.inputs, pod.ready)).collect();
                 (pods, claims.len(), sets, templates, world.view().nodes.len())
             };

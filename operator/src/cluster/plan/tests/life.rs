@@ -83,7 +83,7 @@ fn kept_claims_of_removed_nodes_get_no_pods_in_a_cluster_that_is_applied_again()
         world.lose_quorum();
         let claims = std::mem::take(&mut world.observed.claims);
         let machines = std::mem::take(&mut world.observed.machines);
-        world.observed = crate::cluster::observed::Observed { claims, machines, ..Default::default() };
+        world.observed = crate::cluster::observed::ObservedCluster { claims, machines, ..Default::default() };
         world.intent.pools[0].replicas = 3;
         let steps = world.run(80);
         assert_eq!(steps.matches("create StatefulSet").count(), nodes as usize, "{steps}");

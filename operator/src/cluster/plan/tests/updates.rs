@@ -4,7 +4,7 @@ use insta::assert_snapshot;
 use placement::{Move, NodeState, PartitionId};
 
 use super::world::{World, id, intent};
-use crate::cluster::observed::{Identity, Running};
+use crate::cluster::observed::{CurrentRun, Identity};
 use crate::cluster::plan::{Template, plan};
 use crate::dataplane::DataPlane;
 
@@ -121,7 +121,7 @@ fn the_last_node_does_not_count_as_crashing_for_its_earlier_crashes() {
     world.lose_quorum();
     let pod = world.pod_mut("kv-a-0-0");
     pod.crashed_after = Some(3_000);
-    pod.running = Some(Running { since: now - 1_000, has_started: true });
+    pod.running = Some(CurrentRun { since: now - 1_000, has_started: true });
     assert!(world.plan().is_empty(), "{}", world.plan());
     world.pod_mut("kv-a-0-0").identity = Identity::Unknown;
     assert!(world.plan().to_string().contains("pods crash with it"), "{}", world.plan());
@@ -135,7 +135,7 @@ fn a_change_is_not_rolled_back_because_its_pod_is_cut_off() {
     world.template_mut("a").inputs = "two".to_owned();
     let pod = world.pod_mut("kv-a-1-0");
     pod.inputs = "two".to_owned();
-    pod.running = Some(Running { since: now, has_started: true });
+    pod.running = Some(CurrentRun { since: now, has_started: true });
     pod.ready = false;
     pod.unready_since = now + 30;
     world.wait(10_000);
@@ -162,7 +162,7 @@ fn a_node_that_opens_its_data_is_left_to_start() {
     world.run_until(50, |step| step.name() == "switch-template");
     // The timeout has passed since the other nodes became ready.
     world.observed.now += 10_000;
-    let running = |has_started| Some(Running { since: 0, has_started });
+    let running = |has_started| Some(CurrentRun { since: 0, has_started });
     let pod = world.pod_mut("kv-a-1-0");
     (pod.inputs, pod.ready, pod.created, pod.running) = ("two".to_owned(), false, 0, running(false));
     assert!(world.plan().is_empty(), "{}", world.plan());
@@ -203,7 +203,7 @@ fn the_next_crashing_pod_is_replaced_once_the_last_one_has_outlived_its_crash() 
     world.intent.pools[0].inputs = "two".to_owned();
     world.template_mut("a").inputs = "two".to_owned();
     let now = world.observed.now;
-    let run = |seconds| Some(Running { since: now - seconds, has_started: true });
+    let run = |seconds| Some(CurrentRun { since: now - seconds, has_started: true });
     // The first pod has the changed template. It runs, but is not ready.
     let pod = world.pod_mut("kv-a-0-0");
     (pod.inputs, pod.crashed_after, pod.running) = ("two".to_owned(), None, run(60));

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::world::{World, id, intent, pool};
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Recorded, Volume};
+use crate::cluster::observed::{RecordedStatus, Volume};
 use crate::cluster::plan::Step;
 
 #[test]
@@ -117,7 +117,7 @@ fn a_cluster_is_never_created_over_existing_claims() {
     world.observed.templates.clear();
     world.observed.pods.clear();
     world.lose_quorum();
-    world.observed.recorded = Recorded::default();
+    world.observed.recorded = RecordedStatus::default();
     world.intent.uid = ClusterId(Uuid::from_u128(0xc2));
     let all = world.plan().to_string();
     world.observed.claims.truncate(1);

@@ -17,7 +17,9 @@ use uuid::Uuid;
 pub use kubernetes::{BrokenDisk, DISK_ERROR, Volumes, memory};
 
 use crate::cluster::intent::{Intent, PoolIntent, RebalanceIntent, RepairIntent, UpdateIntent};
-use crate::cluster::observed::{Identity, Observed, Placement, Pod, Recorded, SCHEDULING_SECONDS, Seat};
+use crate::cluster::observed::{
+    Identity, ObservedCluster, Placement, Pod, RecordedStatus, SCHEDULING_SECONDS, Seat,
+};
 use crate::cluster::plan::{Plan, Restore, Step, new_pods, plan, restore_state};
 use crate::cluster::validate::Fence;
 use crate::cluster::windows::Windows;
@@ -27,7 +29,7 @@ use crate::dataplane::{ClusterView, DataPlane, NodeView, ProposedMove};
 const ROUND_SECONDS: u64 = 5;
 pub const GIB: u64 = 1 << 30;
 /// How long a container with too little memory runs, in seconds.
-const CRASHED_AFTER: i64 = 60;
+const SECONDS_UNTIL_CRASH: i64 = 60;
 /// After this many seconds with a missing pod, planning has no timeout left for it.
 const MISSING_POD_TIMEOUT: i64 = 100;
 
@@ -85,7 +87,7 @@ pub fn id(number: u128) -> NodeId {
 #[derive(Clone)]
 pub struct World {
     pub intent: Intent,
-    pub observed: Observed,
+    pub observed: ObservedCluster,
     /// Inputs whose pods never start.
     pub broken: Vec<String>,
     /// Inputs whose pods crash again and again, because they have too little memory.
@@ -144,7 +146,7 @@ impl World {
     pub fn new(intent: Intent) -> Self {
         let mut world = Self {
             intent,
-            observed: Observed { now: 1_000_000, ..Observed::default() },
+            observed: ObservedCluster { now: 1_000_000, ..ObservedCluster::default() },
             broken: Vec::new(),
             crashing: Vec::new(),
             forbidden: Vec::new(),
@@ -200,7 +202,7 @@ impl World {
     }
 
     /// The plan, and the observed state with the results of its dry runs.
-    pub fn plan_with_dry_runs(&self) -> (Plan, Observed) {
+    pub fn plan_with_dry_runs(&self) -> (Plan, ObservedCluster) {
         let mut observed = self.observed.clone();
         // Without a majority, the remaining nodes fail their probes.
         for pod in observed.pods.iter_mut().filter(|_| self.offline.is_some()) {
@@ -335,7 +337,7 @@ impl World {
         let mut hosts: Vec<&str> = self.view().serving_alive().map(|node| node.host.as_str()).collect();
         hosts.sort_unstable();
         assert_eq!(hosts, machines);
-        let Observed { pods, claims, sets, .. } = &self.observed;
+        let ObservedCluster { pods, claims, sets, .. } = &self.observed;
         assert_eq!([self.view().nodes.len(), pods.len(), claims.len(), sets.len()], [machines.len(); 4]);
     }
 
@@ -366,7 +368,9 @@ impl World {
         self.observed.recorded.missing_pods = missing_pods;
         // Planning waits until a new pod has run for longer than a crashed one. The last plan must have seen that.
         let is_new = |pod: &Pod| match pod.running {
-            Some(_) => (!pod.ready || self.offline.is_some()) && !pod.has_run_for(CRASHED_AFTER, planned_at),
+            Some(_) => {
+                (!pod.ready || self.offline.is_some()) && !pod.has_run_for(SECONDS_UNTIL_CRASH, planned_at)
+            }
             None => pod.machine.is_none() && planned_at - pod.created < SCHEDULING_SECONDS,
         };
         awaits_pod
@@ -383,12 +387,12 @@ impl World {
             restore_state(&self.intent, &self.observed),
             Some(Restore::Complete(_) | Restore::Recorded)
         );
-        self.observed.recorded = Recorded {
+        self.observed.recorded = RecordedStatus {
             restore_hash: self.intent.restore.clone().filter(|_| is_restored).map(|sources| sources.hash),
             cluster_version: Some(view.cluster_version),
             members,
             failed_change: self.observed.recorded.failed_change.take(),
-            ..Recorded::default()
+            ..RecordedStatus::default()
         };
     }
 }

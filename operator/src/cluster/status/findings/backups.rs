@@ -5,7 +5,7 @@ use proto::v1::Problem;
 use proto::v1::problem::Kind;
 
 use super::{Facts, finding, reason_of, view};
-use crate::cluster::apply::BlockedBy;
+use crate::cluster::apply::BlockCause;
 use crate::cluster::plan::{Restore, Step, restore_state};
 use crate::dataplane::percent;
 
@@ -19,7 +19,7 @@ pub fn restored(facts: Facts<'_>) -> Option<Finding> {
     let blocked = facts.outcome.blocked.as_ref();
     if let Some(blocked) = blocked.filter(|blocked| matches!(blocked.step, Step::Restore { .. })) {
         // Without a response, the restore may have started.
-        let is_unknown = blocked.by == BlockedBy::Unreachable;
+        let is_unknown = blocked.by == BlockCause::Unreachable;
         let reason = if is_unknown { Reason::Restoring } else { Reason::RestoreFailed };
         return Some(say(ConditionStatus::False, reason, format!("{}: {}", blocked.step, blocked.why)));
     }

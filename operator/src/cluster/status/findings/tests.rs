@@ -7,7 +7,7 @@ use super::*;
 use crate::cluster::apply::BlockedStep;
 use crate::cluster::intent::Intent;
 use crate::cluster::observe::ClusterState;
-use crate::cluster::observed::{Identity, Machine, Observed, Seat, Set};
+use crate::cluster::observed::{Identity, Machine, ObservedCluster, Seat, Set};
 use crate::cluster::validate::{ValidCluster, validate};
 use crate::dataplane::{DataPlane, SettingView};
 use crate::fixtures::node_view;
@@ -48,13 +48,13 @@ impl Case {
             idle_nodes: String::new(),
             ..ClusterView::default()
         };
-        let observed = Observed {
+        let observed = ObservedCluster {
             now: NOW,
             pods: pods.collect(),
             sets: Seat::of_pool("a", 3).map(|seat| (seat, Set { replicas: 1, ..Set::default() })).collect(),
             machines: machines.collect(),
             data: DataPlane::Known(Box::new(view)),
-            ..Observed::default()
+            ..ObservedCluster::default()
         };
         let found = ClusterState { observed, ..ClusterState::default() };
         Self { cluster, found, plan: Plan::default(), outcome: Outcome::default() }
@@ -62,7 +62,7 @@ impl Case {
 
     /// The same cluster before it was created.
     fn new_cluster() -> Self {
-        let found = ClusterState { observed: Observed::default(), ..ClusterState::default() };
+        let found = ClusterState { observed: ObservedCluster::default(), ..ClusterState::default() };
         let plan = Plan { operation: Some(Operation::Create), ..Plan::default() };
         Self { found, plan, ..Self::healthy() }
     }
@@ -234,7 +234,7 @@ fn a_rejected_object_is_the_reason_why_a_new_cluster_is_not_created() {
     let seat = Seat { pool: "a".to_owned(), ordinal: 0 };
     let step = Step::CreateStatefulSet { seat, name: "kv-a-0".to_owned(), placement: None };
     let why = "exceeded quota".to_owned();
-    case.outcome.blocked = Some(BlockedStep { step, why, by: BlockedBy::ApiServer });
+    case.outcome.blocked = Some(BlockedStep { step, why, by: BlockCause::ApiServer });
     let report = case.report();
     assert_eq!(report.summary, "ObjectRejected: blocked: create StatefulSet kv-a-0: exceeded quota");
     assert_eq!(condition(&report, ConditionType::Ready).1, Reason::ObjectRejected);

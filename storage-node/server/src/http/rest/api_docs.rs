@@ -81,7 +81,7 @@ pub struct PathsInQuery {
 /// The consistency of a read.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct Stale {
+pub struct ConsistencyParams {
     /// Allow a stale read: any replica may respond, possibly with an older value.
     pub stale: Option<bool>,
 }

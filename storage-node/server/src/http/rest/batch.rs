@@ -416,9 +416,9 @@ struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Reading<'a>(std::marker::PhantomData<&'a ()>);
+        struct BatchVisitor<'a>(std::marker::PhantomData<&'a ()>);
 
-        impl<'de: 'a, 'a> Visitor<'de> for Reading<'a> {
+        impl<'de: 'a, 'a> Visitor<'de> for BatchVisitor<'a> {
             type Value = Members<'a>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -437,7 +437,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
             }
         }
 
-        deserializer.deserialize_map(Reading(std::marker::PhantomData))
+        deserializer.deserialize_map(BatchVisitor(std::marker::PhantomData))
     }
 }
 

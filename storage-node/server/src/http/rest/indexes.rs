@@ -15,7 +15,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use views::{IndexDefinition, IndexView, ValueType};
 
-use super::api_docs::{IndexChangeProblems, QueryProblems, Snapshot, Stale};
+use super::api_docs::{ConsistencyParams, IndexChangeProblems, QueryProblems, Snapshot};
 use super::body::{self, Media};
 use super::problem::Problem;
 use super::tables::{MAX_ADMIN_BODY_BYTES, TableInPath};
@@ -254,7 +254,7 @@ async fn drop_index(api: Api, request: Request) -> ApiResult {
 /// a timestamp as in RFC 3339.
 #[utoipa::path(
     get, path = "/tables/{table}/indexes/{index}/items", tag = "keys", operation_id = "query",
-    params(TableInPath, IndexInPath, QueryParams, Stale, Snapshot),
+    params(TableInPath, IndexInPath, QueryParams, ConsistencyParams, Snapshot),
     responses((status = 200, body = QueryPage, description = "A page of items"), QueryProblems)
 )]
 async fn find(api: Api, request: Request) -> ApiResult {

@@ -17,8 +17,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::api_docs::{
-    ConditionHeaders, IdempotencyKeyHeader, KeepTtl, KeyInPath, KeyInQuery, PathsInQuery, ReadProblems,
-    Stale, Ttl, WriteProblems,
+    ConditionHeaders, ConsistencyParams, IdempotencyKeyHeader, KeepTtl, KeyInPath, KeyInQuery, PathsInQuery,
+    ReadProblems, Ttl, WriteProblems,
 };
 use super::body::{self, Media};
 use super::conditions::{Conditions, ReadResponse, Representation, entity_tag};
@@ -86,7 +86,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 /// `Accept: application/octet-stream` the response body is the raw value.
 #[utoipa::path(
     get, path = "/kv/{key}", tag = "keys", operation_id = "getKey",
-    params(KeyInPath, PathsInQuery, Stale, ConditionHeaders),
+    params(KeyInPath, PathsInQuery, ConsistencyParams, ConditionHeaders),
     responses(
         (status = 200, description = "The item", headers(("ETag" = String, description = "The version of the key")),
             content((ItemView = "application/json"), (Vec<u8> = "application/octet-stream"))),
@@ -104,7 +104,7 @@ async fn get_by_path(api: Api, request: Request) -> ApiResult {
 /// Read a key given as a query parameter
 #[utoipa::path(
     get, path = "/kv", tag = "keys", operation_id = "getKeyByQuery",
-    params(KeyInQuery, PathsInQuery, Stale, ConditionHeaders),
+    params(KeyInQuery, PathsInQuery, ConsistencyParams, ConditionHeaders),
     responses(
         (status = 200, description = "The item", headers(("ETag" = String, description = "The version of the key")),
             content((ItemView = "application/json"), (Vec<u8> = "application/octet-stream"))),

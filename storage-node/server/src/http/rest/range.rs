@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::api_docs::{PathsInQuery, RangeProblems, Snapshot, Stale};
+use super::api_docs::{ConsistencyParams, PathsInQuery, RangeProblems, Snapshot};
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, ItemView};
 use super::{Api, ApiResult, json};
@@ -59,7 +59,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 /// Scan keys in order
 #[utoipa::path(
     get, path = "/kv/range", tag = "keys", operation_id = "range",
-    params(RangeParams, PathsInQuery, Stale, Snapshot),
+    params(RangeParams, PathsInQuery, ConsistencyParams, Snapshot),
     responses((status = 200, body = Page, description = "A page of items"), RangeProblems)
 )]
 async fn range(api: Api, request: Request) -> ApiResult {

@@ -11,14 +11,14 @@ use storage_node::seams::clock;
 use super::Session;
 use crate::redis_commands::size_of_words;
 use crate::resp::command_recorder::{CommandRecorder, is_error};
-use crate::resp::command_table::{ConnectionCommand, Found};
+use crate::resp::command_table::{CommandEntry, ConnectionCommand};
 
 impl Session {
     /// Records the arrival of a command.
-    pub(super) fn record_command(&self, found: Option<Found>) {
+    pub(super) fn record_command(&self, found: Option<CommandEntry>) {
         let mut state = self.registration.client.state.lock();
         state.last_command_at = clock::now();
-        state.command = found.map(Found::name);
+        state.command = found.map(CommandEntry::name);
     }
 
     /// The name of the command that has arrived last, if it exists.

@@ -13,7 +13,7 @@ use super::Session;
 use super::key_commands::allows_any_keys;
 use crate::redis_commands::MAX_REQUEST_BYTES;
 use crate::resp::command_batch::CommandBatch;
-use crate::resp::command_table::{ConnectionCommand, Found};
+use crate::resp::command_table::{CommandEntry, ConnectionCommand};
 use crate::resp::errors::CommandError;
 use crate::resp::parse::Request;
 use crate::resp::retry::COMMAND_TIMEOUT;
@@ -40,7 +40,7 @@ pub(super) struct Queue {
 /// A command that waits for EXEC.
 #[derive(Debug)]
 struct QueuedCommand {
-    found: Found,
+    found: CommandEntry,
     words: Request,
 }
 
@@ -55,7 +55,7 @@ impl QueuedCommand {
 
 impl Session {
     /// Queues a command. After an error, the caller must fail the transaction.
-    pub(super) fn enqueue(&mut self, found: Found, words: &[Bytes]) -> Result<Reply, CommandError> {
+    pub(super) fn enqueue(&mut self, found: CommandEntry, words: &[Bytes]) -> Result<Reply, CommandError> {
         let bytes = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>()
             + size_of::<QueuedCommand>();
         match found.on_connection() {

@@ -21,11 +21,11 @@ pub enum Invalidation {
 }
 
 pub struct Invalidations {
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingInvalidations>,
     has_pending: Notify,
 }
 
-struct Pending {
+struct PendingInvalidations {
     keys: BTreeMap<Bytes, PendingKey>,
     has_all: bool,
     memory: MemoryReservation,
@@ -53,7 +53,7 @@ impl Invalidation {
 
 impl Invalidations {
     pub fn new(memory: MemoryReservation) -> Self {
-        let pending = Pending { keys: BTreeMap::new(), has_all: false, memory };
+        let pending = PendingInvalidations { keys: BTreeMap::new(), has_all: false, memory };
         Self { pending: Mutex::new(pending), has_pending: Notify::new() }
     }
 

@@ -58,9 +58,9 @@ impl Default for Recorder {
     }
 }
 
-struct CountedWhenDropped(Arc<AtomicUsize>);
+struct DropCounter(Arc<AtomicUsize>);
 
-impl Drop for CountedWhenDropped {
+impl Drop for DropCounter {
     fn drop(&mut self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
@@ -77,13 +77,13 @@ impl Endpoint for Recorder {
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>> {
-        let (permits, told) = (Arc::clone(&self.permits), Arc::clone(&self.commit_indexes));
-        let counted = CountedWhenDropped(Arc::clone(&self.streams_ended));
+        let (permits, commit_indexes) = (Arc::clone(&self.permits), Arc::clone(&self.commit_indexes));
+        let counted = DropCounter(Arc::clone(&self.streams_ended));
         input
             .then(move |append| {
-                let CountedWhenDropped(_) = &counted;
+                let DropCounter(_) = &counted;
                 let permits = Arc::clone(&permits);
-                told.lock().push(append.leader_commit.map(|id| id.index()));
+                commit_indexes.lock().push(append.leader_commit.map(|id| id.index()));
                 async move {
                     permits.acquire().await.map_err(|error| error.to_string())?.forget();
                     Ok(flushed(&append))

@@ -14,7 +14,7 @@ use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::type_config::{LogId, TypeConfig, Vote};
 use crate::seams::clock;
 
-const LONG: Duration = Duration::from_secs(3600);
+const LONG_GUARD: Duration = Duration::from_secs(3600);
 
 fn endpoint(node: &Node, number: u64) -> Arc<dyn Endpoint> {
     node.replicas.endpoint(GROUP, number).unwrap()
@@ -53,7 +53,7 @@ async fn follower_without_lease(guard: Duration) -> (Vec<Node>, Arc<dyn Endpoint
 
 #[tokio::test]
 async fn a_restarted_replica_votes_only_for_the_candidate_of_its_leader() {
-    let (_nodes, follower, leader) = follower_without_lease(LONG).await;
+    let (_nodes, follower, leader) = follower_without_lease(LONG_GUARD).await;
     for transfer in [None, Some(Vote::new_committed(999, 98))] {
         let vote = follower.vote(candidate(transfer)).await.unwrap();
         assert!(!vote.vote_granted && vote.vote.leader_id().voted_for != 99, "{vote}");
@@ -77,7 +77,7 @@ async fn a_transfer_from_its_leader_ends_the_guard() {
     write(&replicas[at], 0..10).await;
     check_all_have(&replicas, 10).await;
     let number = (1..=3).find(|number| *number != leader).unwrap();
-    restart(&nodes, &mut replicas, number, LONG).await;
+    restart(&nodes, &mut replicas, number, LONG_GUARD).await;
     check_all_have(&replicas, 10).await;
     replicas[at].raft.trigger().transfer_leader(number).await.unwrap();
     let moved = || replicas[at].raft.metrics().borrow_watched().current_leader == Some(number);

@@ -6,7 +6,7 @@ use proto::v1::{
 };
 
 use super::*;
-use crate::meta::moves::{MovePolicy, Observed, next_step};
+use crate::meta::moves::{MoveObservation, MovePolicy, next_step};
 use crate::meta::splits::next_splits;
 use crate::meta::testing::{
     assert_consistent, bucket_ranges, cluster, group, must, node, node_state, rejected, set_partitions,
@@ -63,17 +63,17 @@ fn drive(state: &mut MetaState) -> bool {
         let pair = Pair { lower: (&lower, Some(&below)), upper: (upper, Some(&above)) };
         let id = upper.id.0;
         match (join.stage, gather(state, pair, &alive, 10)) {
-            (Stage::Gathering, Gathering::Move(order)) => {
+            (Stage::Gathering, GatherStep::Move(order)) => {
                 let moves = vec![(&order).into()];
                 must(state, Command::StartMoves(StartMoves { moves, expected_revision: 0 }));
                 carry_out(state);
             }
-            (Stage::Gathering, Gathering::Ready) => {
+            (Stage::Gathering, GatherStep::Ready) => {
                 must(state, advance(id, Stage::Gathering, Stage::Freezing));
                 must(state, advance(id, Stage::Freezing, Stage::Absorbing));
                 must(state, advance(id, Stage::Absorbing, Stage::Merged));
             }
-            (Stage::Gathering, Gathering::Abort(_)) => {
+            (Stage::Gathering, GatherStep::Abort(_)) => {
                 must(state, advance(id, Stage::Gathering, Stage::Aborted));
             }
             (Stage::Freezing, _) => drop(must(state, advance(id, Stage::Freezing, Stage::Thawing))),
@@ -274,7 +274,7 @@ fn a_leader_transfer_fails_once_its_partition_was_absorbed() {
         let report = group(2, voters[0], &voters, &[]);
         let step = |state: &MetaState| {
             let (alive, gone) = (all(state), BTreeSet::new());
-            let observed = Observed { group: Some(&report), alive: &alive, gone: &gone, attempts: 0 };
+            let observed = MoveObservation { group: Some(&report), alive: &alive, gone: &gone, attempts: 0 };
             let record = state.move_record(id).unwrap();
             next_step(state, record, &observed, &MovePolicy::default()).to_command(record)
         };
@@ -301,7 +301,7 @@ fn a_merge_waits_while_a_replica_is_being_moved_for_it() {
         let partition = |id| &state.map().partitions[&PartitionId(id)];
         gather(state, Pair { lower: (partition(1), None), upper: (partition(2), None) }, &all(state), 10)
     };
-    let Gathering::Move(gathering_move) = next(&state) else { panic!("{:?}", next(&state)) };
+    let GatherStep::Move(gathering_move) = next(&state) else { panic!("{:?}", next(&state)) };
     let placement::Move::Replace { to, .. } = gathering_move else { panic!("{gathering_move:?}") };
     let alive = all(&state).into_iter().filter(|node| *node != to).collect();
     let partition = |id| &state.map().partitions[&PartitionId(id)];
@@ -309,14 +309,14 @@ fn a_merge_waits_while_a_replica_is_being_moved_for_it() {
     for (report_of_lower, aborts) in [(Some(&report), true), (None, false)] {
         let pair = Pair { lower: (partition(1), report_of_lower), upper: (partition(2), None) };
         let next = gather(&state, pair, &alive, 10);
-        assert_eq!(matches!(next, Gathering::Abort(_)), aborts, "{next:?}");
+        assert_eq!(matches!(next, GatherStep::Abort(_)), aborts, "{next:?}");
     }
     let id = start_move(&mut state, gathering_move).0;
-    assert!(matches!(next(&state), Gathering::Wait(_)), "the move is queued");
+    assert!(matches!(next(&state), GatherStep::Wait(_)), "the move is queued");
     let (from, to, ending) = (MoveStage::Queued.into(), MoveStage::CatchingUp.into(), MoveStage::Done.into());
     let begin = proto::v1::AdvanceMove { id, from, to, ending, detail: String::new() };
     must(&mut state, Command::AdvanceMove(begin));
-    assert!(matches!(next(&state), Gathering::Wait(_)), "the move has started");
+    assert!(matches!(next(&state), GatherStep::Wait(_)), "the move has started");
 }
 
 #[test]
@@ -341,15 +341,15 @@ fn a_merge_waits_for_lagging_replicas_and_is_aborted_if_impossible() {
         gather(state, pair, alive, 10)
     };
     let all_nodes = all(&state);
-    assert_eq!(decide(&state, &all_nodes, false), Gathering::Ready);
-    assert!(matches!(decide(&state, &all_nodes, true), Gathering::Wait(_)));
-    assert!(matches!(decide(&state, &[node(1), node(2)].into(), false), Gathering::Wait(_)));
+    assert_eq!(decide(&state, &all_nodes, false), GatherStep::Ready);
+    assert!(matches!(decide(&state, &all_nodes, true), GatherStep::Wait(_)));
+    assert!(matches!(decide(&state, &[node(1), node(2)].into(), false), GatherStep::Wait(_)));
     let mut draining = state.clone();
     must(&mut draining, node_state(3, NodeState::Draining));
-    assert!(matches!(decide(&draining, &all_nodes, false), Gathering::Abort(_)));
+    assert!(matches!(decide(&draining, &all_nodes, false), GatherStep::Abort(_)));
     must(&mut state, set_partitions(2));
     assert!(
-        matches!(decide(&state, &all_nodes, false), Gathering::Abort(_)),
+        matches!(decide(&state, &all_nodes, false), GatherStep::Abort(_)),
         "the merge is no longer wanted"
     );
 }

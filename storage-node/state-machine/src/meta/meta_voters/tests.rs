@@ -24,7 +24,7 @@ impl Scenario {
 
     fn next(&self) -> Option<MetaChange> {
         let observed =
-            MetaObserved { group: &self.group, alive: &self.alive, gone: &self.gone, max_lag: MAX_LAG };
+            MetaObservation { group: &self.group, alive: &self.alive, gone: &self.gone, max_lag: MAX_LAG };
         next_change(&self.state, &observed)
     }
 

@@ -129,10 +129,11 @@ impl World {
         self.observe(|observed| next_step(&self.state, self.record(), observed, &MovePolicy::default()))
     }
 
-    fn observe<T>(&self, decide: impl FnOnce(&Observed<'_>) -> T) -> T {
+    fn observe<T>(&self, decide: impl FnOnce(&MoveObservation<'_>) -> T) -> T {
         let alive = (1..=6).map(node).collect();
         let report = self.group.report();
-        let observed = Observed { group: Some(&report), alive: &alive, gone: &BTreeSet::new(), attempts: 0 };
+        let observed =
+            MoveObservation { group: Some(&report), alive: &alive, gone: &BTreeSet::new(), attempts: 0 };
         decide(&observed)
     }
 
@@ -363,7 +364,8 @@ fn a_leader_transfer_ends_on_any_new_leader_or_after_too_many_attempts() {
     assert_eq!(world.step(), Step::RequestLeader(LeaderStep::TransferTo(ReplicaId(3))));
     let ask = |world: &World, asked: u32, gone: &BTreeSet<NodeId>, known: bool| {
         let (alive, report) = ((1..=6).map(node).collect(), world.group.report());
-        let observed = Observed { group: known.then_some(&report), alive: &alive, gone, attempts: asked };
+        let observed =
+            MoveObservation { group: known.then_some(&report), alive: &alive, gone, attempts: asked };
         next_step(&world.state, world.record(), &observed, &MovePolicy::default())
     };
     let none = BTreeSet::new();
@@ -382,11 +384,11 @@ fn a_move_waits_without_a_leader_and_fails_without_its_target() {
     let mut world = World::new(3, 2, &[], replace(1, 2, 4));
     world = world.driven().remove(0);
     let (alive, report) = ((1..=6).map(node).collect(), world.group.report());
-    let mut observed = Observed { group: None, alive: &alive, gone: &BTreeSet::new(), attempts: 0 };
+    let mut observed = MoveObservation { group: None, alive: &alive, gone: &BTreeSet::new(), attempts: 0 };
     let policy = MovePolicy::default();
     assert!(matches!(next_step(&world.state, world.record(), &observed, &policy), Step::Wait(_)));
     let gone = [node(4)].into();
-    observed = Observed { group: Some(&report), gone: &gone, ..observed };
+    observed = MoveObservation { group: Some(&report), gone: &gone, ..observed };
     assert!(matches!(next_step(&world.state, world.record(), &observed, &policy), Step::Fail(_)));
 }
 
@@ -424,7 +426,7 @@ fn a_node_takes_part_in_a_bounded_number_of_moves() {
 fn a_move_does_not_begin_without_a_leader_but_may_fail() {
     let mut world = World::new(3, 2, &[], replace(1, 2, 4));
     let (alive, gone) = ((1..=6).map(node).collect(), BTreeSet::new());
-    let observed = Observed { group: None, alive: &alive, gone: &gone, attempts: 0 };
+    let observed = MoveObservation { group: None, alive: &alive, gone: &gone, attempts: 0 };
     let next = |world: &World| next_step(&world.state, world.record(), &observed, &MovePolicy::default());
     assert!(matches!(next(&world), Step::Wait(_)));
     must(&mut world.state, node_state(4, NodeState::Draining));
@@ -439,7 +441,8 @@ fn effects_of_a_former_scheduler_are_repaired_only_without_an_active_move() {
     let alive = (1..=4).map(node).collect();
     let policy = MovePolicy::default();
     let left = |state: &MetaState, report: &GroupReport| {
-        let observed = Observed { group: Some(report), alive: &alive, gone: &BTreeSet::new(), attempts: 0 };
+        let observed =
+            MoveObservation { group: Some(report), alive: &alive, gone: &BTreeSet::new(), attempts: 0 };
         repair_step(state, &partition, &observed, &policy)
     };
     let clean = crate::meta::testing::group(1, 2, &[2, 3, 4], &[]);

@@ -21,9 +21,9 @@ use proto::v1::{
 };
 
 use self::events::PendingEvents;
-use self::items::{Items, Keep, Write};
+use self::items::{Items, RetainedWrites, Write};
 use super::ReadView;
-use super::meter::{Cost, Meter, Metered};
+use super::meter::{Cost, Meter, MeteredResult};
 use crate::delta::{Delta, MIN_RECORD_BYTES};
 use crate::item::StoredItem;
 use crate::json::tree::max_tree_bytes;
@@ -115,9 +115,9 @@ impl Draft {
     ) -> Self {
         let retention = settings.and_then(effective_retention);
         let keeps = match (indexes.has_active(), retention) {
-            (true, _) => Keep::All,
-            (false, Some(_)) => Keep::AllButCollections,
-            (false, None) => Keep::None,
+            (true, _) => RetainedWrites::All,
+            (false, Some(_)) => RetainedWrites::AllButCollections,
+            (false, None) => RetainedWrites::None,
         };
         Self {
             counter: progress.counter,
@@ -208,7 +208,7 @@ impl Draft {
         is_update: bool,
         view: ReadView<'_>,
         meter: &mut Meter,
-    ) -> Metered<()> {
+    ) -> MeteredResult<()> {
         let has_revision = self.has_continuous_backup || !matches!(change, ItemChange::Touch(_));
         let revision = self.counter + u64::from(has_revision);
         let (kind, item) = match change {
@@ -328,7 +328,12 @@ impl Draft {
     }
 
     /// Checks a new value against the table's constraint. Returns how the put is logged.
-    fn check_put(&self, item: &StoredItem, before: Option<&StoredItem>, meter: &mut Meter) -> Metered<Kind> {
+    fn check_put(
+        &self,
+        item: &StoredItem,
+        before: Option<&StoredItem>,
+        meter: &mut Meter,
+    ) -> MeteredResult<Kind> {
         let value = &item.value[..];
         let is_string = !item.content.is_collection();
         if before.is_some_and(|before| {
@@ -362,7 +367,7 @@ impl Draft {
         replacement: &Replacement<'_>,
         view: ReadView<'_>,
         meter: &mut Meter,
-    ) -> Metered<()> {
+    ) -> MeteredResult<()> {
         let values = [replacement.before, replacement.after].into_iter().flatten();
         meter.charge(values.map(|item| JSON_WORK_PER_BYTE * item.visible_value().len()).sum())?;
         let ReadView { state, descriptor, clocks, .. } = view;

@@ -11,7 +11,7 @@ use proto::v1::{
 };
 
 use super::draft::{EffectSize, LOOKUP_BYTES};
-use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, Metered, Stop, Tier};
+use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, MeteredResult, Stop, Tier};
 use super::native::NativeUnit;
 use super::store::Writer;
 use super::{Host, Interruption, ReadView, WriteRequest, redis};
@@ -115,7 +115,7 @@ impl EntryBuilder<'_> {
         }
     }
 
-    fn run_and_commit(&mut self, operation: &OperationKind) -> Metered<OperationResult> {
+    fn run_and_commit(&mut self, operation: &OperationKind) -> MeteredResult<OperationResult> {
         let earlier_bytes =
             self.writer.draft.entry_size.logged.saturating_sub(self.request.earlier_size.logged);
         let store = self.writer.begin(self.view);

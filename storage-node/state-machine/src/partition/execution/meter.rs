@@ -79,7 +79,7 @@ pub(super) enum Stop {
     Interrupted(Interruption),
 }
 
-pub(super) type Metered<T> = Result<T, Stop>;
+pub(super) type MeteredResult<T> = Result<T, Stop>;
 
 #[derive(Debug)]
 pub(super) struct Meter {
@@ -130,12 +130,12 @@ impl Meter {
     }
 
     /// Interrupts an evaluation in a lower tier.
-    pub fn require(&self, tier: Tier) -> Metered<()> {
+    pub fn require(&self, tier: Tier) -> MeteredResult<()> {
         if self.tier < tier { Err(Interruption::NeedsTier(tier).into()) } else { Ok(()) }
     }
 
     /// Counts work that takes about as long as reading this many bytes.
-    pub fn charge(&mut self, bytes: usize) -> Metered<()> {
+    pub fn charge(&mut self, bytes: usize) -> MeteredResult<()> {
         let total = self.cost.work_bytes.saturating_add(bytes);
         self.cost.work_bytes = total.min(MAX_WORK_BYTES);
         if total <= MAX_INLINE_WORK_BYTES {
@@ -146,13 +146,13 @@ impl Meter {
     }
 
     /// Announces a step that has its own limits, and may cost this much.
-    pub fn announce(&mut self, step: Cost) -> Metered<()> {
+    pub fn announce(&mut self, step: Cost) -> MeteredResult<()> {
         self.record_memory(self.used_bytes().saturating_add(step.memory_bytes))?;
         if step.work_bytes > MAX_INLINE_WORK_BYTES { self.require(Tier::Thread) } else { Ok(()) }
     }
 
     /// Counts memory until [`Meter::release`].
-    pub fn hold(&mut self, bytes: usize) -> Metered<()> {
+    pub fn hold(&mut self, bytes: usize) -> MeteredResult<()> {
         self.held_bytes = self.held_bytes.saturating_add(bytes);
         let used = self.used_bytes();
         self.record_memory(used.min(MAX_MEMORY_BYTES))?;
@@ -168,7 +168,7 @@ impl Meter {
     }
 
     /// Counts a record from the database, until its last slice is dropped.
-    pub fn track(&mut self, record: Bytes) -> Metered<Bytes> {
+    pub fn track(&mut self, record: Bytes) -> MeteredResult<Bytes> {
         if self.held_bytes + record.len() <= MAX_UNTRACKED_BYTES {
             return self.hold(record.len()).map(|()| record);
         }
@@ -179,7 +179,7 @@ impl Meter {
     }
 
     /// Records the size of the effects and the replies.
-    pub fn set_output(&mut self, bytes: usize) -> Metered<()> {
+    pub fn set_output(&mut self, bytes: usize) -> MeteredResult<()> {
         self.output_bytes = bytes;
         self.record_memory(self.used_bytes())
     }
@@ -189,7 +189,7 @@ impl Meter {
         self.held_bytes.saturating_add(tracked)
     }
 
-    fn record_memory(&mut self, used_bytes: usize) -> Metered<()> {
+    fn record_memory(&mut self, used_bytes: usize) -> MeteredResult<()> {
         let total = used_bytes.saturating_add(self.output_bytes);
         self.cost.memory_bytes = self.cost.memory_bytes.max(total);
         let total = total.saturating_add(self.script_bytes);
@@ -200,7 +200,7 @@ impl Meter {
     }
 }
 
-pub(super) fn check_limit(what: Limit, limit: usize, actual: usize) -> Metered<()> {
+pub(super) fn check_limit(what: Limit, limit: usize, actual: usize) -> MeteredResult<()> {
     if actual <= limit { Ok(()) } else { Err(over_limit(what, limit, actual).into()) }
 }
 

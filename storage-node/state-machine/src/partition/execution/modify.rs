@@ -12,7 +12,7 @@ use proto::v1::{
 };
 
 use super::draft::JSON_WORK_PER_BYTE;
-use super::meter::{Cost, Metered, Stop};
+use super::meter::{Cost, MeteredResult, Stop};
 use super::native::{NativeUnit, holds, version_of};
 use crate::item::StoredItem;
 use crate::partition::operations::unsuitable;
@@ -23,7 +23,7 @@ const PATCHED_BYTES_PER_WORK: usize = 4;
 
 impl NativeUnit<'_> {
     /// Changes an item depending on its current value.
-    pub fn modify(&mut self, modify: &ModifyRequest) -> Metered<ModifyResponse> {
+    pub fn modify(&mut self, modify: &ModifyRequest) -> MeteredResult<ModifyResponse> {
         let unknown = || failure::invalid("this node does not know this kind of change");
         let change = modify.change.as_ref().ok_or_else(unknown)?;
         let current = self.store.item(&modify.key)?;
@@ -43,7 +43,7 @@ impl NativeUnit<'_> {
     }
 
     /// Copies or renames an item within the partition.
-    pub fn copy(&mut self, copy: &CopyRequest) -> Metered<CopyResponse> {
+    pub fn copy(&mut self, copy: &CopyRequest) -> MeteredResult<CopyResponse> {
         let Some(item) = self.store.item(&copy.from)? else {
             self.require(false);
             return Ok(CopyResponse { source_absent: true, ..CopyResponse::default() });
@@ -73,7 +73,7 @@ impl NativeUnit<'_> {
         modify: &ModifyRequest,
         change: &Change,
         current: Option<StoredItem>,
-    ) -> Metered<ModifyResponse> {
+    ) -> MeteredResult<ModifyResponse> {
         let key = &modify.key;
         let max_bytes = usize::try_from(modify.max_bytes).unwrap_or(usize::MAX);
         let old = current.as_ref().map(|item| &item.value[..]);
@@ -113,7 +113,7 @@ impl NativeUnit<'_> {
     }
 
     /// The work of a patch counts also if it fails.
-    fn patch(&mut self, patch: &Patch<'_>, value: Option<&[u8]>, max_bytes: usize) -> Metered<Bytes> {
+    fn patch(&mut self, patch: &Patch<'_>, value: Option<&[u8]>, max_bytes: usize) -> MeteredResult<Bytes> {
         let memory_bytes = patch.max_memory_bytes(value.unwrap_or_default(), max_bytes);
         let work_bytes = patch.operations().saturating_mul(memory_bytes) / PATCHED_BYTES_PER_WORK;
         self.store.meter.announce(Cost { work_bytes, memory_bytes })?;
@@ -128,7 +128,7 @@ impl NativeUnit<'_> {
         key: &Bytes,
         replace: &Replace,
         current: Option<&StoredItem>,
-    ) -> Metered<ModifyResponse> {
+    ) -> MeteredResult<ModifyResponse> {
         if !self.require(holds(replace.condition.as_ref(), current)) {
             return Ok(unchanged(current));
         }
@@ -137,14 +137,19 @@ impl NativeUnit<'_> {
         self.write(key, StoredItem { version: 0, expires_at_ms, content: replace.content(), value })
     }
 
-    fn take(&mut self, key: &Bytes, exists: bool) -> Metered<ModifyResponse> {
+    fn take(&mut self, key: &Bytes, exists: bool) -> MeteredResult<ModifyResponse> {
         if exists {
             self.store.delete(key)?;
         }
         Ok(ModifyResponse { applied: exists, ..ModifyResponse::default() })
     }
 
-    fn renew(&mut self, key: &Bytes, renew: &Renew, current: Option<StoredItem>) -> Metered<ModifyResponse> {
+    fn renew(
+        &mut self,
+        key: &Bytes,
+        renew: &Renew,
+        current: Option<StoredItem>,
+    ) -> MeteredResult<ModifyResponse> {
         self.require(current.is_some());
         let Some(item) = current else { return Ok(ModifyResponse::default()) };
         let expires_at_ms = self.deadline(renew.lifetime, item.expires_at_ms);
@@ -168,7 +173,7 @@ impl NativeUnit<'_> {
         self.write(key, StoredItem { expires_at_ms, ..item })
     }
 
-    fn write(&mut self, key: &Bytes, item: StoredItem) -> Metered<ModifyResponse> {
+    fn write(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<ModifyResponse> {
         let size = item.value.len() as u64;
         let version = self.store.put(key, item)?;
         Ok(ModifyResponse { applied: true, version, size, ..ModifyResponse::default() })

@@ -7,7 +7,7 @@ use proto::v1::{
 use proto::{OperationKind, ResultKind, failure};
 
 use super::draft::JSON_WORK_PER_BYTE;
-use super::meter::{Cost, Metered};
+use super::meter::{Cost, MeteredResult};
 use super::store::PartitionStore;
 use crate::item::StoredItem;
 use crate::json::projection::MAX_OVERLAPPING_PATHS;
@@ -25,7 +25,7 @@ pub(super) struct NativeUnit<'a> {
 
 impl NativeUnit<'_> {
     /// Evaluates an operation whose keys the partition owns.
-    pub fn run(&mut self, operation: &OperationKind) -> Metered<ResultKind> {
+    pub fn run(&mut self, operation: &OperationKind) -> MeteredResult<ResultKind> {
         if let Some(failure) = self.store.no_space()
             && operation.may_grow()
         {
@@ -39,7 +39,7 @@ impl NativeUnit<'_> {
     }
 
     /// Evaluates an operation that contains no others.
-    pub fn single(&mut self, operation: &OperationKind) -> Metered<ResultKind> {
+    pub fn single(&mut self, operation: &OperationKind) -> MeteredResult<ResultKind> {
         Ok(match operation {
             OperationKind::Put(put) => self.put(put)?.into(),
             OperationKind::Delete(delete) => self.delete(delete)?.into(),
@@ -59,7 +59,7 @@ impl NativeUnit<'_> {
     }
 
     /// Counts a value for the response.
-    pub fn count_read(&mut self, bytes: usize) -> Metered<()> {
+    pub fn count_read(&mut self, bytes: usize) -> MeteredResult<()> {
         let total = self.read_bytes.saturating_add(bytes);
         if total > MAX_OPERATION_READ_BYTES {
             return Err(read_limit_failure(total as u64).into());
@@ -79,7 +79,7 @@ impl NativeUnit<'_> {
         if ttl_ms == 0 { 0 } else { self.store.now_ms().saturating_add(ttl_ms) }
     }
 
-    fn get(&mut self, get: &GetRequest) -> Metered<GetResponse> {
+    fn get(&mut self, get: &GetRequest) -> MeteredResult<GetResponse> {
         let Some(item) = self.store.item(&get.key)? else { return Ok(GetResponse { item: None }) };
         let now_ms = self.store.now_ms();
         if get.without_value {
@@ -99,7 +99,7 @@ impl NativeUnit<'_> {
         Ok(GetResponse { item: Some(shown) })
     }
 
-    fn put(&mut self, put: &PutRequest) -> Metered<PutResponse> {
+    fn put(&mut self, put: &PutRequest) -> MeteredResult<PutResponse> {
         if put.condition.is_some() {
             let current = self.store.item(&put.key)?;
             if !self.require(holds(put.condition.as_ref(), current.as_ref())) {
@@ -114,7 +114,7 @@ impl NativeUnit<'_> {
         Ok(PutResponse { applied: true, version: self.store.put(&put.key, item)? })
     }
 
-    fn delete(&mut self, delete: &DeleteRequest) -> Metered<DeleteResponse> {
+    fn delete(&mut self, delete: &DeleteRequest) -> MeteredResult<DeleteResponse> {
         let current = self.store.item(&delete.key)?;
         if !self.require(holds(delete.condition.as_ref(), current.as_ref())) || current.is_none() {
             return Ok(DeleteResponse { deleted: false, version: version_of(current.as_ref()) });

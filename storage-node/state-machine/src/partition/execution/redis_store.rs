@@ -11,7 +11,7 @@ use proto::v1::{
     SubscriptionKind, WatchedKey,
 };
 
-use super::meter::{MAX_WRITTEN_BYTES, Metered, Stop, Tier, check_limit};
+use super::meter::{MAX_WRITTEN_BYTES, MeteredResult, Stop, Tier, check_limit};
 use super::redis::Unit;
 use super::store::PartitionStore;
 use super::{Interruption, Subscribers};
@@ -100,7 +100,7 @@ impl<'a> RedisStore<'a> {
     }
 
     /// Uses the partition, and converts its error.
-    pub fn with<T>(&mut self, action: impl FnOnce(&mut PartitionStore<'a>) -> Metered<T>) -> Result<T> {
+    pub fn with<T>(&mut self, action: impl FnOnce(&mut PartitionStore<'a>) -> MeteredResult<T>) -> Result<T> {
         action(&mut self.partition).map_err(|stop| self.error(stop))
     }
 

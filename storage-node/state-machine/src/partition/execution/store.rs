@@ -13,7 +13,9 @@ use placement::prefix::after_prefix;
 use proto::v1::{ChannelMessage, Failure, Limit, MessagePosition, WatchedKey};
 
 use super::draft::{Draft, EffectSize, ItemChange, LOOKUP_BYTES};
-use super::meter::{Cost, MAX_DERIVED_BYTES, MAX_WRITTEN_BYTES, Meter, Metered, Stop, Tier, check_limit};
+use super::meter::{
+    Cost, MAX_DERIVED_BYTES, MAX_WRITTEN_BYTES, Meter, MeteredResult, Stop, Tier, check_limit,
+};
 use super::{Interruption, ReadView};
 use crate::engine::StateError;
 use crate::item::{self, StoredItem};
@@ -84,13 +86,13 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Counts the replies of a write, which stay in memory until its entry is applied.
-    pub fn add_reply(&mut self, bytes: usize) -> Metered<()> {
+    pub fn add_reply(&mut self, bytes: usize) -> MeteredResult<()> {
         self.reply_bytes += bytes;
         self.check_output()
     }
 
     /// Keeps the changes, unless they need space that the table does not have.
-    pub fn commit(&mut self) -> Metered<()> {
+    pub fn commit(&mut self) -> MeteredResult<()> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
         if let Some(failure) = writer.no_space {
             let growth = writer.draft.growth(self.view, writer.growth_bytes.get(), &self.meter)?;
@@ -115,30 +117,30 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// The item of a key, unless it has expired.
-    pub fn item(&mut self, key: &Bytes) -> Metered<Option<StoredItem>> {
+    pub fn item(&mut self, key: &Bytes) -> MeteredResult<Option<StoredItem>> {
         let Some(item) = self.stored_item(key)? else { return Ok(None) };
         Ok(self.is_live(item.expires_at_ms)?.then_some(item))
     }
 
     /// Writes an item with the next version, and returns that. An item that has expired removes the key.
-    pub fn put(&mut self, key: &Bytes, item: StoredItem) -> Metered<u64> {
+    pub fn put(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<u64> {
         self.meter.charge(item.value.len())?;
         self.write(key, if item.is_due(self.now_ms()) { ItemChange::Delete } else { ItemChange::Put(item) })
     }
 
     /// The same for the live item of another key.
-    pub fn copy(&mut self, key: &Bytes, item: StoredItem) -> Metered<u64> {
+    pub fn copy(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<u64> {
         self.meter.charge(item.value.len())?;
         self.write(key, ItemChange::Copy(item))
     }
 
     /// Removes a key. That takes a version too: a key that is put again must have a greater one than ever before.
-    pub fn delete(&mut self, key: &Bytes) -> Metered<()> {
+    pub fn delete(&mut self, key: &Bytes) -> MeteredResult<()> {
         self.write(key, ItemChange::Delete).map(drop)
     }
 
     /// Removes a key if it has expired.
-    pub fn expire(&mut self, key: &Bytes) -> Metered<()> {
+    pub fn expire(&mut self, key: &Bytes) -> MeteredResult<()> {
         if self.stored_item(key)?.is_some_and(|item| item.is_due(self.now_ms())) {
             self.write(key, ItemChange::Expire)?;
         }
@@ -146,14 +148,19 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Changes the deadline of the item of a key. The version stays, and watchers are not notified.
-    pub fn set_deadline(&mut self, key: &Bytes, item: StoredItem, expires_at_ms: u64) -> Metered<StoredItem> {
+    pub fn set_deadline(
+        &mut self,
+        key: &Bytes,
+        item: StoredItem,
+        expires_at_ms: u64,
+    ) -> MeteredResult<StoredItem> {
         let item = StoredItem { expires_at_ms, ..item };
         self.write(key, ItemChange::Touch(item.clone()))?;
         Ok(item)
     }
 
     /// Extends the TTL of an item that is read, if that is worth a write.
-    pub fn touch(&mut self, key: &Bytes, item: StoredItem, touch_ms: u64) -> Metered<StoredItem> {
+    pub fn touch(&mut self, key: &Bytes, item: StoredItem, touch_ms: u64) -> MeteredResult<StoredItem> {
         let left_ms = item.expires_at_ms.saturating_sub(self.now_ms());
         if item.expires_at_ms == 0 || !is_worth_a_touch(left_ms, touch_ms) {
             return Ok(item);
@@ -174,7 +181,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Publishes a message. It keeps its order with the others of this key, also through a split.
-    pub fn publish(&mut self, key: &[u8], message: ChannelMessage) -> Metered<MessagePosition> {
+    pub fn publish(&mut self, key: &[u8], message: ChannelMessage) -> MeteredResult<MessagePosition> {
         self.meter.charge(LOOKUP_BYTES + message.channel.len() + message.payload.len())?;
         let bucket = self.view.bucket_of(key);
         let position = self.writer.as_mut().ok_or(Interruption::NeedsWrite)?.draft.publish(bucket, message);
@@ -182,7 +189,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// A tree node of a collection. It must exist.
-    pub fn tree_node(&mut self, key: &Bytes, number: u64) -> Metered<Bytes> {
+    pub fn tree_node(&mut self, key: &Bytes, number: u64) -> MeteredResult<Bytes> {
         let tree_node = match self.draft().and_then(|draft| draft.tree_node(key, number)) {
             Some(pending) => pending.clone(),
             None => {
@@ -202,7 +209,7 @@ impl<'a> PartitionStore<'a> {
         number: u64,
         content: Option<Bytes>,
         before: Option<Bytes>,
-    ) -> Metered<()> {
+    ) -> MeteredResult<()> {
         self.meter.charge(LOOKUP_BYTES + key.len() + content.as_ref().map_or(0, Bytes::len))?;
         self.writer
             .as_mut()
@@ -213,7 +220,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// All keys with a prefix. Other keys are not charged.
-    pub fn keys(&mut self, prefix: &[u8]) -> Metered<Vec<Bytes>> {
+    pub fn keys(&mut self, prefix: &[u8]) -> MeteredResult<Vec<Bytes>> {
         let ReadView { descriptor, state, .. } = self.view;
         let mut deadlines = BTreeMap::new();
         for bucket in descriptor.item_places().iter() {
@@ -246,7 +253,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Whether a key has changed since it was watched. In doubt it has.
-    pub fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> Metered<bool> {
+    pub fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> MeteredResult<bool> {
         let WatchedKey { key, version, revision } = watched;
         Ok(match self.stored_item(key)? {
             Some(item) if !item.is_due(self.now_ms()) => item.version != *version,
@@ -272,7 +279,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// The item of a key, even if it has expired.
-    fn stored_item(&mut self, key: &Bytes) -> Metered<Option<StoredItem>> {
+    fn stored_item(&mut self, key: &Bytes) -> MeteredResult<Option<StoredItem>> {
         self.last_read = None;
         let pending = self.draft().and_then(|draft| draft.items.last(key));
         let is_pending = pending.is_some();
@@ -297,7 +304,7 @@ impl<'a> PartitionStore<'a> {
         Ok(item)
     }
 
-    fn is_live(&self, expires_at_ms: u64) -> Metered<bool> {
+    fn is_live(&self, expires_at_ms: u64) -> MeteredResult<bool> {
         let is_due = item::is_due(expires_at_ms, self.view.clocks.partition_ms);
         if !is_due && item::is_due(expires_at_ms, self.view.clocks.leader_ms) {
             return Err(Interruption::Expiring.into());
@@ -306,7 +313,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Returns the revision of the change.
-    fn write(&mut self, key: &Bytes, change: ItemChange) -> Metered<u64> {
+    fn write(&mut self, key: &Bytes, change: ItemChange) -> MeteredResult<u64> {
         check_limit(Limit::DerivedBytes, MAX_DERIVED_BYTES, self.effect_size().derived)?;
         self.meter.charge(LOOKUP_BYTES + key.len())?;
         let last_read = self.last_read.take().filter(|(read, _)| read == key);
@@ -323,7 +330,7 @@ impl<'a> PartitionStore<'a> {
         self.check_output().map(|()| revision)
     }
 
-    fn check_output(&mut self) -> Metered<()> {
+    fn check_output(&mut self) -> MeteredResult<()> {
         let Some(&Draft { unit_size, entry_size, .. }) = self.draft() else { return Ok(()) };
         self.meter.set_output(entry_size.total() + unit_size.total() + self.reply_bytes)?;
         check_limit(Limit::WrittenBytes, MAX_WRITTEN_BYTES, unit_size.logged)

@@ -12,7 +12,7 @@ use proto::v1::{
 use proto::{OperationKind, ResultKind, failure};
 
 use super::draft::JSON_WORK_PER_BYTE;
-use super::meter::{Metered, Stop};
+use super::meter::{MeteredResult, Stop};
 use super::native::NativeUnit;
 use crate::json::filter::Filter;
 
@@ -21,7 +21,7 @@ const FILTER_WORK_PER_BYTE: usize = 16;
 
 impl NativeUnit<'_> {
     /// Evaluates an atomic batch. If it is rolled back, the last result says why.
-    pub fn atomic_batch(&mut self, batch: &BatchRequest) -> Metered<BatchResponse> {
+    pub fn atomic_batch(&mut self, batch: &BatchRequest) -> MeteredResult<BatchResponse> {
         let mut results = Vec::with_capacity(batch.operations.len());
         for operation in batch.operations.iter().filter_map(|operation| operation.operation.as_ref()) {
             let result = match self.single(operation) {
@@ -43,7 +43,7 @@ impl NativeUnit<'_> {
 
     /// Evaluates the compares, and the list of operations that they select. A failure names its operation, such as
     /// `then[1]`, behind the `path` of this transaction.
-    pub fn transaction(&mut self, txn: &TxnRequest, path: &str) -> Metered<TxnResponse> {
+    pub fn transaction(&mut self, txn: &TxnRequest, path: &str) -> MeteredResult<TxnResponse> {
         let named = |stop, list: &str, index: usize| match stop {
             Stop::Rejected(cause) => cause.in_transaction(&format!("{path}{list}[{index}]")).into(),
             Stop::Interrupted(_) => stop,
@@ -70,7 +70,7 @@ impl NativeUnit<'_> {
         Ok(TxnResponse { succeeded, results })
     }
 
-    fn compare(&mut self, compare: &Compare) -> Metered<bool> {
+    fn compare(&mut self, compare: &Compare) -> MeteredResult<bool> {
         let current = self.store.item(&compare.key)?;
         let current = current.as_ref();
         let value = current.filter(|item| item.collection().is_none()).map(|item| &item.value);

@@ -6,7 +6,7 @@ use placement::slot::partition_key;
 use proto::v1::index_record::State;
 use proto::v1::{BuildIndex, IndexRecord};
 
-use super::{Claim, Index, IndexViolation, Indexes, PartitionView, Pending, entries};
+use super::{Claim, Index, IndexViolation, Indexes, PartitionView, PendingChanges, entries};
 use crate::engine::StateResult;
 use crate::index::Definition;
 use crate::index::extract::{MAX_VALUES, extract};
@@ -81,7 +81,7 @@ impl Index {
     fn walk(
         &mut self,
         build: &BuildIndex,
-        pending: &mut Pending,
+        pending: &mut PendingChanges,
         view: &PartitionView<'_>,
     ) -> StateResult<Result<bool, String>> {
         let (definition, record) = (&self.definition, &mut self.record);
@@ -126,7 +126,7 @@ impl Index {
 /// Adds an existing item to an index.
 fn index_existing_item(
     definition: &Definition,
-    pending: &mut Pending,
+    pending: &mut PendingChanges,
     key: &Bytes,
     item: &StoredItem,
     view: &PartitionView<'_>,

@@ -52,10 +52,10 @@ fn atomic(kinds: Vec<OperationKind>) -> OperationKind {
     OperationKind::Batch(BatchRequest { operations, atomic: true, ..BatchRequest::default() })
 }
 
-fn clash(outcome: ResultKind) -> (Reason, Option<Bytes>) {
+fn violation_of(outcome: ResultKind) -> (Reason, Option<Bytes>) {
     match outcome {
         ResultKind::Failure(failure) => match failure.details() {
-            Some(Detail::UniqueViolation(clash)) => (failure.reason(), Some(clash.key.clone())),
+            Some(Detail::UniqueViolation(violation)) => (failure.reason(), Some(violation.key.clone())),
             _ => (failure.reason(), None),
         },
         other => panic!("{other:?}"),
@@ -153,7 +153,10 @@ fn a_unique_clash_names_the_other_key_and_changes_nothing() {
     let mut it = fixture();
     it.entry(1, vec![configure(1, vec![unique(1, "$.m")])]);
     it.run(2, put("{t}1", r#"{"m":"x"}"#));
-    assert_eq!(clash(it.run(3, put("{t}2", r#"{"m":"x"}"#))), (Reason::UniqueViolation, Some("{t}1".into())));
+    assert_eq!(
+        violation_of(it.run(3, put("{t}2", r#"{"m":"x"}"#))),
+        (Reason::UniqueViolation, Some("{t}1".into()))
+    );
     let counter = it.partition().progress.counter;
     assert_eq!(counter, 1, "the rejected write took no version");
     assert!(it.value(b"{t}2").is_none());
@@ -166,13 +169,13 @@ fn a_unique_clash_names_the_other_key_and_changes_nothing() {
         ResultKind::Batch(batch) => {
             assert!(!batch.applied);
             let last = batch.results.into_iter().next_back().and_then(|result| result.result).unwrap();
-            assert_eq!(clash(last).1, Some("{t}1".into()));
+            assert_eq!(violation_of(last).1, Some("{t}1".into()));
         }
         other => panic!("{other:?}"),
     }
     let then = both.into_iter().map(Operation::from).collect();
     let txn = OperationKind::Txn(TxnRequest { then, ..TxnRequest::default() });
-    assert_eq!(clash(it.run(6, txn)).1, Some("{t}1".into()));
+    assert_eq!(violation_of(it.run(6, txn)).1, Some("{t}1".into()));
     assert!(it.value(b"{t}3").is_none() && ask(&it, 1, Some(&equals("y")), false, 9).is_empty());
     // A value can move to another key within a batch, and by a rename.
     let swap = atomic(vec![delete("{t}1"), put("{t}2", r#"{"m":"x"}"#)]);
@@ -181,7 +184,7 @@ fn a_unique_clash_names_the_other_key_and_changes_nothing() {
         CopyRequest { from: "{t}2".into(), to: "{t}9".into(), remove_source: true, ..CopyRequest::default() };
     assert!(matches!(it.run(8, rename), ResultKind::Copy(copy) if copy.applied));
     let copy = CopyRequest { from: "{t}9".into(), to: "{t}2".into(), ..CopyRequest::default() };
-    assert_eq!(clash(it.run(8, copy)).1, Some("{t}9".into()));
+    assert_eq!(violation_of(it.run(8, copy)).1, Some("{t}9".into()));
     assert_eq!(ask(&it, 1, Some(&equals("x")), false, 9), ["{s}1", "{t}9"]);
 }
 
@@ -192,11 +195,11 @@ fn a_unique_value_is_free_when_its_item_has_expired() {
     let short =
         PutRequest { key: "{t}1".into(), value: r#"{"m":"x"}"#.into(), ttl_ms: 10, ..PutRequest::default() };
     it.run(1, short);
-    assert_eq!(clash(it.run(10, put("{t}2", r#"{"m":"x"}"#))).1, Some("{t}1".into()));
+    assert_eq!(violation_of(it.run(10, put("{t}2", r#"{"m":"x"}"#))).1, Some("{t}1".into()));
     it.run(11, put("{t}2", r#"{"m":"x"}"#));
     it.expire(12);
     assert_eq!(
-        clash(it.run(13, put("{t}3", r#"{"m":"x"}"#))).1,
+        violation_of(it.run(13, put("{t}3", r#"{"m":"x"}"#))).1,
         Some("{t}2".into()),
         "the new owner keeps it"
     );
@@ -207,9 +210,9 @@ fn items_that_cannot_be_indexed_are_rejected() {
     let mut it = fixture();
     it.entry(1, vec![configure(1, vec![index(1, "$.t[*]", IndexType::Number), unique(2, "$.m")])]);
     let many = serde_json::json!({ "t": (0..=MAX_VALUES).collect::<Vec<_>>() }).to_string();
-    assert_eq!(clash(it.run(2, put("a", &many))).0, Reason::OverLimit);
+    assert_eq!(violation_of(it.run(2, put("a", &many))).0, Reason::OverLimit);
     let long = serde_json::json!({ "m": "x".repeat(MAX_STRING_BYTES + 1) }).to_string();
-    assert_eq!(clash(it.run(2, put("a", &long))).0, Reason::InvalidRequest);
+    assert_eq!(violation_of(it.run(2, put("a", &long))).0, Reason::InvalidRequest);
     assert!(it.value(b"a").is_none());
 }
 
@@ -262,7 +265,7 @@ fn a_build_that_finds_a_clash_fails_and_rejects_no_writes() {
     it.entry(6, vec![configure(2, vec![unique(2, "$.m")])]);
     it.entry(7, vec![build(2, 100)]);
     assert_eq!(record(&it, 2).state(), State::Ready);
-    assert_eq!(clash(it.run(8, put("{t}4", r#"{"m":"x"}"#))).1, Some("{t}2".into()));
+    assert_eq!(violation_of(it.run(8, put("{t}4", r#"{"m":"x"}"#))).1, Some("{t}2".into()));
 }
 
 #[test]

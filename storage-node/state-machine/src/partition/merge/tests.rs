@@ -80,13 +80,13 @@ fn with_history(version: u64) -> TableSettings {
 }
 
 /// A node with a replica of both partitions.
-struct Both {
+struct ReplicaPair {
     engine: Arc<MemoryState>,
     lower: PartitionState,
     upper: PartitionState,
 }
 
-impl Both {
+impl ReplicaPair {
     fn new(engine: Arc<MemoryState>) -> Self {
         let lower = PartitionState::load(LOWER, owned(0, 1), &*engine).unwrap();
         let upper = PartitionState::load(UPPER, owned(2, 3), &*engine).unwrap();
@@ -143,7 +143,7 @@ fn of_operation(answer: CommandResult) -> ResultKind {
 
 #[test]
 fn the_surviving_partition_serves_the_data_of_both() {
-    let mut it = Both::new(MemoryState::new());
+    let mut it = ReplicaPair::new(MemoryState::new());
     let (lower, upper) = (names(false, 10), names(true, 30));
     for group in [LOWER, UPPER] {
         it.entry(group, 1_000, configure(with_history(1)));
@@ -191,7 +191,7 @@ fn the_surviving_partition_serves_the_data_of_both() {
 
 #[test]
 fn a_frozen_partition_does_not_change_until_it_is_thawed() {
-    let mut it = Both::new(MemoryState::new());
+    let mut it = ReplicaPair::new(MemoryState::new());
     let key = &names(true, 1)[0];
     it.entry(UPPER, 1_000, put(key, "before", 1));
     let freeze_in = |epoch| command::Command::Freeze(Freeze { into: LOWER.0, epoch }).into();
@@ -237,7 +237,7 @@ fn a_frozen_partition_does_not_change_until_it_is_thawed() {
 
 #[test]
 fn only_a_frozen_neighbour_is_absorbed_and_only_once() {
-    let mut it = Both::new(MemoryState::new());
+    let mut it = ReplicaPair::new(MemoryState::new());
     let absorb_with = |first_bucket, epoch| {
         command::Command::Absorb(Absorb { source: UPPER.0, first_bucket, last_bucket: 3, epoch }).into()
     };
@@ -252,7 +252,7 @@ fn only_a_frozen_neighbour_is_absorbed_and_only_once() {
     assert_eq!(it.lower.descriptor, merged);
 
     // Continuing without the data of the other partition would lose it.
-    let mut it = Both::new(MemoryState::new());
+    let mut it = ReplicaPair::new(MemoryState::new());
     it.entry(UPPER, 1, put(&names(true, 1)[0], "x", 1));
     let error = it.lower.propose(&[absorb()], 1, &*it.engine, &mut Vec::new()).unwrap_err();
     assert!(error.to_string().contains("not frozen here"), "{error}");
@@ -279,8 +279,8 @@ fn log() -> Vec<Bytes> {
 }
 
 /// Both partitions, with the upper one frozen and flushed.
-fn ready() -> Both {
-    let mut it = Both::new(MemoryState::new());
+fn ready() -> ReplicaPair {
+    let mut it = ReplicaPair::new(MemoryState::new());
     it.entry(UPPER, 1_000, configure(with_history(1)));
     for (at, key) in names(true, 12).iter().enumerate() {
         it.entry(UPPER, 1_200, put(key, "first", 100 + at as u64));
@@ -293,7 +293,7 @@ fn ready() -> Both {
 #[test]
 fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
     let log = log();
-    let run = |it: &mut Both, up_to: usize, write: &dyn Fn(usize) -> bool| {
+    let run = |it: &mut ReplicaPair, up_to: usize, write: &dyn Fn(usize) -> bool| {
         let applied = it.next(LOWER) as usize - 1;
         for (at, entry) in log.iter().enumerate().take(up_to).skip(applied) {
             it.lower.apply_next(entry.clone(), &*it.engine).unwrap();
@@ -318,7 +318,7 @@ fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
             it.engine.flush().unwrap();
             run(&mut it, crash, &|_| true);
             it.engine.crash();
-            let mut it = Both::new(Arc::clone(&it.engine));
+            let mut it = ReplicaPair::new(Arc::clone(&it.engine));
             run(&mut it, log.len(), &|_| true);
             assert!(it.dump() == expected, "flushed after {flushed}, crashed after {crash}");
         }
@@ -327,7 +327,7 @@ fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
 
 #[test]
 fn watchers_continue_after_a_merge_and_learn_which_history_is_missing() {
-    let mut it = Both::new(MemoryState::new());
+    let mut it = ReplicaPair::new(MemoryState::new());
     for group in [LOWER, UPPER] {
         it.entry(group, 1_000, configure(with_history(1)));
     }
@@ -375,7 +375,7 @@ fn a_merge_keeps_history_if_the_newer_settings_do() {
     for (of_lower, of_upper, is_on) in
         [(with_history(2), off(1), true), (with_history(1), off(2), false), (off(2), with_history(1), false)]
     {
-        let mut it = Both::new(MemoryState::new());
+        let mut it = ReplicaPair::new(MemoryState::new());
         it.entry(LOWER, 1, configure(of_lower));
         it.entry(UPPER, 1, configure(of_upper));
         it.entry(LOWER, 1, put(&names(false, 1)[0], "x", 1));
@@ -402,7 +402,7 @@ fn a_watcher_of_one_partition_enables_history_for_the_merged_one() {
         (with_history(1), unwatched(2), true),
         (unwatched(1), unwatched(2), false),
     ] {
-        let mut it = Both::new(MemoryState::new());
+        let mut it = ReplicaPair::new(MemoryState::new());
         it.entry(LOWER, 1, configure(of_lower));
         it.entry(UPPER, 1, configure(of_upper));
         for (group, upper) in [(LOWER, false), (UPPER, true)] {
@@ -432,7 +432,7 @@ fn an_index_is_ready_when_it_is_built_for_both_parts() {
     // The state of the index in each partition: unknown, partly built or complete.
     for of_lower in [None, Some(0), Some(3), Some(100)] {
         for of_upper in [None, Some(0), Some(3), Some(100)] {
-            let mut it = Both::new(MemoryState::new());
+            let mut it = ReplicaPair::new(MemoryState::new());
             for (group, upper, far) in [(LOWER, false, of_lower), (UPPER, true, of_upper)] {
                 for (at, key) in names(upper, 10).iter().enumerate() {
                     it.entry(group, 1, put(key, r#"{"c":"x"}"#, 1 + 4 * at as u64));
@@ -445,7 +445,7 @@ fn an_index_is_ready_when_it_is_built_for_both_parts() {
             it.entry(UPPER, 1, freeze());
             it.entry(LOWER, 1, absorb());
             it.entry(LOWER, 1, declared());
-            let state = |it: &Both| read_record(LOWER, 1, &*it.engine).unwrap().unwrap().state();
+            let state = |it: &ReplicaPair| read_record(LOWER, 1, &*it.engine).unwrap().unwrap().state();
             let both = (of_lower, of_upper) == (Some(100), Some(100));
             assert_eq!(state(&it) == State::Ready, both, "{of_lower:?} and {of_upper:?}");
             for _ in 0..9 {
@@ -458,7 +458,7 @@ fn an_index_is_ready_when_it_is_built_for_both_parts() {
     }
 
     // An index that was dropped meanwhile leaves no entries.
-    let mut it = Both::new(MemoryState::new());
+    let mut it = ReplicaPair::new(MemoryState::new());
     it.entry(UPPER, 1, declared());
     it.entry(UPPER, 1, put(&names(true, 1)[0], r#"{"c":"x"}"#, 1));
     it.entry(LOWER, 1, configure(settings(2, Vec::new())));

@@ -98,7 +98,7 @@ fn log(alone: bool) -> Vec<Bytes> {
 
 /// The entries that a leader creates from proposals and their times.
 fn log_of(proposals: &[(u64, Vec<Proposal>)]) -> Vec<Bytes> {
-    let mut leader = Replicated::new(MemoryState::new());
+    let mut leader = TestReplica::new(MemoryState::new());
     let mut log = Vec::new();
     for (clock_ms, proposals) in proposals {
         leader.partition.propose(proposals, *clock_ms, &*leader.engine, &mut log).unwrap();
@@ -107,12 +107,12 @@ fn log_of(proposals: &[(u64, Vec<Proposal>)]) -> Vec<Bytes> {
 }
 
 /// A replica of the partition.
-struct Replicated {
+struct TestReplica {
     engine: std::sync::Arc<MemoryState>,
     partition: PartitionState,
 }
 
-impl Replicated {
+impl TestReplica {
     fn new(engine: std::sync::Arc<MemoryState>) -> Self {
         let partition = PartitionState::load(PARENT, whole(), &*engine).unwrap();
         Self { engine, partition }
@@ -166,7 +166,7 @@ fn read(engine: &MemoryState, owned: &Descriptor, key: &str) -> Option<Bytes> {
 #[test]
 fn the_child_continues_from_the_state_of_the_parent() {
     let log = log(true);
-    let mut it = Replicated::new(MemoryState::new());
+    let mut it = TestReplica::new(MemoryState::new());
     for _ in 0..21 {
         it.apply(&log, true);
     }
@@ -201,7 +201,7 @@ fn the_child_continues_from_the_state_of_the_parent() {
 #[test]
 fn a_split_takes_effect_at_the_end_of_its_entry_and_once() {
     let log = log(false);
-    let mut it = Replicated::new(MemoryState::new());
+    let mut it = TestReplica::new(MemoryState::new());
     for _ in 0..21 {
         it.apply(&log, true);
     }
@@ -209,7 +209,7 @@ fn a_split_takes_effect_at_the_end_of_its_entry_and_once() {
     assert_eq!(answers[0], CommandResult::Reshaped(true));
     assert_eq!(it.child().progress.history_from, 3);
     assert_eq!(it.child().progress.counter, it.partition.progress.counter);
-    let answer = |it: &mut Replicated, split: Split| it.propose(command::Command::Split(split).into());
+    let answer = |it: &mut TestReplica, split: Split| it.propose(command::Command::Split(split).into());
     let before = it.partition.descriptor;
     assert_eq!(answer(&mut it, split()), CommandResult::Reshaped(true), "repeated");
     for bad in [
@@ -228,14 +228,14 @@ fn a_split_takes_effect_at_the_end_of_its_entry_and_once() {
 fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
     for alone in [true, false] {
         let log = log(alone);
-        let mut plain = Replicated::new(MemoryState::new());
+        let mut plain = TestReplica::new(MemoryState::new());
         while plain.next() < log.len() {
             plain.apply(&log, true);
         }
         let expected = plain.dump();
         // With writes after every possible number of entries.
         for batch in 2..=log.len() {
-            let mut it = Replicated::new(MemoryState::new());
+            let mut it = TestReplica::new(MemoryState::new());
             while it.next() < log.len() {
                 let write = (it.next() + 1).is_multiple_of(batch) || it.next() + 1 == log.len();
                 it.apply(&log, write);
@@ -245,7 +245,7 @@ fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
         // With a flush after any entry, and a crash after any later one.
         for flushed in 0..log.len() {
             for crash in flushed..=log.len() {
-                let mut it = Replicated::new(MemoryState::new());
+                let mut it = TestReplica::new(MemoryState::new());
                 while it.next() < crash {
                     it.apply(&log, true);
                     if it.next() == flushed {
@@ -253,7 +253,7 @@ fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
                     }
                 }
                 it.engine.crash();
-                let mut it = Replicated::new(std::sync::Arc::clone(&it.engine));
+                let mut it = TestReplica::new(std::sync::Arc::clone(&it.engine));
                 while it.next() < log.len() {
                     it.apply(&log, true);
                 }
@@ -266,7 +266,7 @@ fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
 #[test]
 fn a_child_that_has_a_newer_state_is_not_replaced() {
     let log = log(true);
-    let mut it = Replicated::new(MemoryState::new());
+    let mut it = TestReplica::new(MemoryState::new());
     for _ in 0..21 {
         it.apply(&log, true);
     }
@@ -279,7 +279,7 @@ fn a_child_that_has_a_newer_state_is_not_replaced() {
     let mut changes = crate::engine::Changes::default();
     changes.put(child.clone(), ahead.encode());
     it.engine.write(changes).unwrap();
-    let mut it = Replicated::new(std::sync::Arc::clone(&it.engine));
+    let mut it = TestReplica::new(std::sync::Arc::clone(&it.engine));
     assert_eq!(it.apply(&log, true).pop(), Some(CommandResult::Reshaped(true)));
     assert!(it.partition.take_split_children().is_empty());
     assert_eq!(it.engine.get(&child).unwrap().unwrap(), ahead.encode());
@@ -289,7 +289,7 @@ fn a_child_that_has_a_newer_state_is_not_replaced() {
 #[test]
 fn sessions_are_copied_also_when_they_are_not_written_yet() {
     let log = log(false);
-    let mut it = Replicated::new(MemoryState::new());
+    let mut it = TestReplica::new(MemoryState::new());
     for entry in 1..=22 {
         it.apply(&log, entry == 22);
     }
@@ -333,7 +333,7 @@ fn an_index_build_continues_in_both_partitions() {
         vec![(1_001, vec![configure.clone()]), (1_002, vec![build(100), cut()])],
     ] {
         let log = log_of(&[puts.clone(), cutting].concat());
-        let mut it = Replicated::new(MemoryState::new());
+        let mut it = TestReplica::new(MemoryState::new());
         while it.next() < log.len() {
             it.apply(&log, true);
         }
@@ -372,7 +372,7 @@ fn a_clear_is_applied_once_and_says_which_buckets_it_has_cleared() {
         operation(ClearRequest { last_bucket: 3, retry, ..ClearRequest::default() })
     };
     let cleared = |last_bucket| CommandResult::Operation(ClearResponse { last_bucket }.into());
-    let mut it = Replicated::new(MemoryState::new());
+    let mut it = TestReplica::new(MemoryState::new());
     assert_eq!(it.propose(clear(1)), cleared(3));
     it.propose(command::Command::Split(split()).into());
     let revision = it.partition.progress.counter;

@@ -12,7 +12,7 @@ use crate::cluster::intent::Intent;
 use crate::cluster::last_valid;
 use crate::cluster::observe::ClusterState;
 use crate::cluster::status::{Facts, findings};
-use crate::cluster::validate::{Invalid, ValidCluster, validate};
+use crate::cluster::validate::{InvalidSpec, ValidCluster, validate};
 
 /// A little longer than `repair.delay` and `updates.timeout`.
 const WAIT_SECONDS: u64 = 610;
@@ -38,7 +38,7 @@ pub struct State {
     pub layout: Layout,
     pub world: World,
     pub resource: Rc<KVCluster>,
-    pub invalid: Option<Invalid>,
+    pub invalid: Option<InvalidSpec>,
     /// The spec that the operator works with.
     cluster: Rc<ValidCluster>,
     /// The number of images so far.

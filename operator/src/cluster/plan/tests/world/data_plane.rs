@@ -228,21 +228,21 @@ fn separating_move(view: &ClusterView, voters: &Voters) -> Option<(NodeId, NodeI
         return None;
     }
     voters.iter().find_map(|from| {
-        let crowding = |node| crowding(view, voters, Some(*from), &view.nodes[&node]);
-        let present = Some(crowding(*from)).filter(|present| *present > (0, 0))?;
+        let colocation = |node| colocation(view, voters, Some(*from), &view.nodes[&node]);
+        let present = Some(colocation(*from)).filter(|present| *present > (0, 0))?;
         let to = best_target(view, voters, Some(*from))?;
-        (crowding(to) < present).then_some((*from, to))
+        (colocation(to) < present).then_some((*from, to))
     })
 }
 
 /// The best node for a further voter, or for one in place of `from`.
 fn best_target(view: &ClusterView, voters: &Voters, from: Option<NodeId>) -> Option<NodeId> {
     let targets = view.serving_alive().filter(|node| !voters.contains(&node.id));
-    targets.min_by_key(|node| crowding(view, voters, from, node)).map(|node| node.id)
+    targets.min_by_key(|node| colocation(view, voters, from, node)).map(|node| node.id)
 }
 
 /// The numbers of voters on the machine and in the zone of a node, without `from`.
-fn crowding(view: &ClusterView, voters: &Voters, from: Option<NodeId>, node: &NodeView) -> (usize, usize) {
+fn colocation(view: &ClusterView, voters: &Voters, from: Option<NodeId>, node: &NodeView) -> (usize, usize) {
     let others =
         || voters.iter().filter(|voter| Some(**voter) != from).filter_map(|voter| view.nodes.get(voter));
     (

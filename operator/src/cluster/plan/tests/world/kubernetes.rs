@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{CRASHED_AFTER, GIB, World};
+use super::{GIB, SECONDS_UNTIL_CRASH, World};
 use crate::cluster::objects::disruption_budget::min_available;
 use crate::cluster::observed::{
-    Claim, Identity, Machine, NewPod, Observed, Pod, RestartRequests, Running, Seat, Volume,
+    Claim, CurrentRun, Identity, Machine, NewPod, ObservedCluster, Pod, RestartRequests, Seat, Volume,
 };
 use crate::cluster::plan::Plan;
 
@@ -108,7 +108,7 @@ impl World {
             }
         }
         for pod in self.observed.pods.iter_mut().filter(|pod| pod.problem == DISK_ERROR) {
-            pod.running = Some(Running { since: self.observed.now, has_started: true });
+            pod.running = Some(CurrentRun { since: self.observed.now, has_started: true });
             pod.crashed_after = None;
             pod.problem.clear();
         }
@@ -201,7 +201,7 @@ impl World {
     }
 
     pub(super) fn advance_kubernetes(&mut self) {
-        let Observed { sets, templates, .. } = &mut self.observed;
+        let ObservedCluster { sets, templates, .. } = &mut self.observed;
         templates.retain(|pool, _| sets.keys().any(|seat| seat.pool == *pool));
         self.terminate_pods();
         // A pending pod gets the machine of a deleted one before that is created again.
@@ -230,7 +230,7 @@ impl World {
 
     /// Ends the deletion of pods, and then that of the claims that no pod uses.
     fn terminate_pods(&mut self) {
-        let Observed { pods, claims, machines, sets, .. } = &mut self.observed;
+        let ObservedCluster { pods, claims, machines, sets, .. } = &mut self.observed;
         pods.retain_mut(|pod| {
             let machine = pod.machine.as_ref().and_then(|name| machines.get(name));
             let is_lost = machine.is_some_and(|machine| !machine.ready);
@@ -340,7 +340,7 @@ impl World {
         pod.problem.clear();
         pod.never_ran = self.broken.contains(&pod.inputs);
         pod.running =
-            (!pod.never_ran).then_some(Running { since: self.observed.now, has_started: !pod.fenced });
+            (!pod.never_ran).then_some(CurrentRun { since: self.observed.now, has_started: !pod.fenced });
     }
 
     /// The numbers of pods in the zone of a machine and on it. Like the scheduler, the world prefers an even
@@ -382,7 +382,7 @@ impl World {
     }
 
     fn run_container(&mut self, index: usize) {
-        let Observed { pods, machines, data, now, .. } = &mut self.observed;
+        let ObservedCluster { pods, machines, data, now, .. } = &mut self.observed;
         let pod = &mut pods[index];
         let Some(machine) = &pod.machine else { return };
         let is_connected = !self.cut_off.contains(machine);
@@ -397,7 +397,7 @@ impl World {
             }
         } else if has_kubelet && self.crashing.contains(&pod.inputs) {
             pod.running = None;
-            pod.crashed_after = Some(CRASHED_AFTER);
+            pod.crashed_after = Some(SECONDS_UNTIL_CRASH);
             "OOMKilled".clone_into(&mut pod.problem);
         } else if has_kubelet && self.broken_disks.contains_key(machine) {
             pod.running = None;

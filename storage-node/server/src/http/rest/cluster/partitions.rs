@@ -176,7 +176,7 @@ mod tests {
     use super::*;
     use views::{NodeName, PartitionView, ReplicaView};
 
-    const WITHOUT_LEADER: u64 = 7_777;
+    const LEADERLESS_PARTITION: u64 = 7_777;
 
     /// One of 10,000 partitions of 50 tables on 100 nodes. Its size grows with its ID.
     fn partition(id: u64) -> PartitionView {
@@ -187,12 +187,12 @@ mod tests {
             first_bucket: (id / 50) as u32,
             last_bucket: (id / 50) as u32,
             epoch: 1,
-            leader: (id != WITHOUT_LEADER).then(|| node(id)),
+            leader: (id != LEADERLESS_PARTITION).then(|| node(id)),
             replicas: (id..id + 3).map(|id| ReplicaView { id, node: node(id), voter: true }).collect(),
             approximate_bytes: id,
             expired_keys: 0,
             applied_index: 1,
-            problem: (id == WITHOUT_LEADER).then(|| "no leader".to_owned()),
+            problem: (id == LEADERLESS_PARTITION).then(|| "no leader".to_owned()),
         }
     }
 
@@ -209,11 +209,11 @@ mod tests {
     #[test]
     fn each_column_sorts_and_equal_partitions_are_sorted_by_size() {
         for (sort, first) in [
-            ("-status", [WITHOUT_LEADER, 9_999, 9_998]),
+            ("-status", [LEADERLESS_PARTITION, 9_999, 9_998]),
             ("-load", [6, 5, 9_999]),
             ("partition", [0, 50, 100]),
             ("size", [0, 1, 2]),
-            ("leader", [WITHOUT_LEADER, 9_900, 9_800]),
+            ("leader", [LEADERLESS_PARTITION, 9_900, 9_800]),
             ("-replicas", [9_999, 9_899, 9_799]),
             ("buckets", [49, 48, 47]),
         ] {
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_page_is_cut_from_the_partitions_that_have_all_words() {
         assert_eq!(select("filter=TABLE-3/+node-53&offset=98").unwrap(), (vec![9_853, 9_953], 100));
-        assert_eq!(select("filter=no+leader").unwrap(), (vec![WITHOUT_LEADER], 1));
+        assert_eq!(select("filter=no+leader").unwrap(), (vec![LEADERLESS_PARTITION], 1));
         assert_eq!(select("offset=10000").unwrap(), (vec![], 10_000));
         assert_eq!(select("").unwrap().0.len(), 10_000);
     }

@@ -6,7 +6,7 @@ use super::Draft;
 use crate::item::StoredItem;
 use crate::keys;
 use crate::partition::execution::ReadView;
-use crate::partition::execution::meter::{Meter, Metered, Tier};
+use crate::partition::execution::meter::{Meter, MeteredResult, Tier};
 use crate::partition::overlay::read_item;
 
 /// The size of a record without the key of its item and without its contents.
@@ -18,7 +18,7 @@ const MAX_DROPPED_TREE_NODES: usize = 1 << 16;
 impl Draft {
     /// The growth in bytes, which is negative if the data shrinks. Dropped tree nodes count only until they
     /// make up for the earlier growth.
-    pub fn growth(&self, view: ReadView<'_>, earlier_growth: usize, meter: &Meter) -> Metered<isize> {
+    pub fn growth(&self, view: ReadView<'_>, earlier_growth: usize, meter: &Meter) -> MeteredResult<isize> {
         // The reads are not charged, so that a delete has the same limits as with space.
         meter.require(Tier::Thread)?;
         let mut growth = self.indexes.growth();
@@ -54,7 +54,12 @@ impl Draft {
         Ok(growth)
     }
 
-    fn committed_tree_node_bytes(&self, key: &Bytes, number: u64, view: ReadView<'_>) -> Metered<isize> {
+    fn committed_tree_node_bytes(
+        &self,
+        key: &Bytes,
+        number: u64,
+        view: ReadView<'_>,
+    ) -> MeteredResult<isize> {
         let content = match self.committed_tree_node(&(key.clone(), number)) {
             Some(pending) => pending.clone(),
             None => {

@@ -23,7 +23,7 @@ const WRITE_OVERHEAD_BYTES: usize = 56;
 
 #[derive(Debug)]
 pub(in super::super) struct Items {
-    keeps: Keep,
+    keeps: RetainedWrites,
     /// None: a later write has replaced it.
     writes: Vec<Option<Write>>,
     /// The position of the last write of each key.
@@ -34,7 +34,7 @@ pub(in super::super) struct Items {
 
 /// The writes that stay in an entry although a later one replaces their key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Keep {
+pub(super) enum RetainedWrites {
     None,
     /// Watchers see each value and each removal. The events of a collection have no elements.
     AllButCollections,
@@ -61,7 +61,7 @@ pub(in super::super) struct Write {
 }
 
 impl Items {
-    pub(super) fn new(keeps: Keep) -> Self {
+    pub(super) fn new(keeps: RetainedWrites) -> Self {
         Self { keeps, writes: Vec::new(), last: HashMap::new(), entry_start: 0, unit_start: 0 }
     }
 
@@ -177,8 +177,8 @@ impl Write {
         }
     }
 
-    fn is_kept(&self, keeps: Keep) -> bool {
+    fn is_kept(&self, keeps: RetainedWrites) -> bool {
         let is_collection = self.item.as_ref().is_some_and(|item| item.content.is_collection());
-        keeps == Keep::All || keeps == Keep::AllButCollections && !is_collection
+        keeps == RetainedWrites::All || keeps == RetainedWrites::AllButCollections && !is_collection
     }
 }
