@@ -21,7 +21,13 @@ lanes?=connection, worker
 outbox=send queue
 troubles?=problem, failure
 wild clocks?=clock skew, wrong clock
-keeps the map=has a metadata replica'
+keeps the map=has a metadata replica
+portion=reservation, part
+wishes=requests
+farewell=final response
+(inner|leaf|root) pages?|trees? of pages|page[ _]count=tree node: a page is a response of a scan
+(lock|memory|byte) leases?=validity, reservation, turn: a lease belongs to a Raft leader
+shares? of (a|the) batch=sub-batch: a share is a part of a capacity'
 
 # Not checked: other authors, and generated files.
 others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!e2e/fixtures/releases' ':!scripts/words.sh')
@@ -37,3 +43,12 @@ others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!e2e/fixtures/relea
             }
         }
         END { exit found }' >&2
+
+# Types that are named by a participle. `Shared` is the usual name for the state behind several handles.
+# `Deleted` is a schema of the REST API.
+participle='[A-Z][a-z]+[a-df-z]ed|Done|Found|Held|Kept|Known|Seen|Sent|Told'
+if git grep -nowE "(struct|enum|trait|type) ($participle)" -- '*.rs' "${others[@]}" |
+    grep -vE ' (Shared|Deleted)$' >&2; then
+    echo "Name these types by nouns." >&2
+    exit 1
+fi
