@@ -25,7 +25,6 @@ mod table;
 mod workload;
 
 /// The client generated from `proto/etcd_rpc.proto`, a part of etcd's API.
-#[expect(clippy::pedantic, reason = "generated code")]
 mod etcd_rpc {
     include!("generated/etcdserverpb.rs");
 }

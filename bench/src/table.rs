@@ -63,7 +63,7 @@ const SMALL: Data = Data { keys: 10_000, value_bytes: 256 };
 const BLOBS: Data = Data { keys: 1_000, value_bytes: 64 << 10 };
 const RECORDS: Data = Data { keys: 100_000, value_bytes: 1_000 };
 const ELEMENTS: Data = Data { keys: 100_000, value_bytes: 100 };
-const LARGE: Data = Data { keys: 1_000_000, value_bytes: 1_000 };
+const LARGE: Data = Data { keys: 600_000, value_bytes: 1_000 };
 
 const ONE: Concurrency = Concurrency { clients: 1, pipeline: 1 };
 const FEW: Concurrency = Concurrency { clients: 16, pipeline: 1 };
@@ -94,7 +94,7 @@ const YCSB_D: Workload =
     Workload { distribution: Distribution::Latest, ..ycsb("latest keys, 5 % inserts", 95, Write::Insert) };
 const YCSB_E: Workload =
     Workload { read: Read::Scan { min: 1, max: 100 }, ..ycsb("short scans, 5 % inserts", 95, Write::Insert) };
-const YCSB_F: Workload = ycsb("50 % read-modify-write", 50, Write::ReadModifyWrite);
+const YCSB_F: Workload = ycsb("50 % read-modify-write", 50, Write::GetAndPut);
 
 const HSET: Workload = commands("updates of one hash", &[&["HSET", "hash", "$key", "$value"]]);
 const HGET: Workload = reads("reads of one hash", Read::Commands(&[&["HGET", "hash", "$key"]]), HSET);

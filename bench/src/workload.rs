@@ -51,8 +51,8 @@ pub enum Write {
     Update,
     /// A put of a new key after the last one.
     Insert,
-    /// A get and then a put, without a condition.
-    ReadModifyWrite,
+    /// The read-modify-write of YCSB. The put has no condition.
+    GetAndPut,
     /// An update with an object that has the numbers `city` and `age`.
     Json,
     /// Redis commands that count as one operation. The first one also writes the initial data.
@@ -80,7 +80,7 @@ pub enum Operation {
         key: Key,
         value: Bytes,
     },
-    ReadModifyWrite {
+    GetAndPut {
         key: Key,
         value: Bytes,
     },
@@ -194,7 +194,7 @@ impl Generator {
                 self.pending_inserts.insert(key.0);
                 Operation::Put { key, value: self.value() }
             }
-            Write::ReadModifyWrite => Operation::ReadModifyWrite { key, value: self.value() },
+            Write::GetAndPut => Operation::GetAndPut { key, value: self.value() },
             Write::Commands(templates) => self.commands(templates, key, true),
         }
     }

@@ -18,7 +18,7 @@ impl Client {
         match operation {
             Operation::Get { key } => self.range(*key, None).await,
             Operation::Put { key, value } => self.put(*key, value).await,
-            Operation::ReadModifyWrite { key, value } => {
+            Operation::GetAndPut { key, value } => {
                 self.range(*key, None).await?;
                 self.put(*key, value).await
             }

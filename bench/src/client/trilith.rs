@@ -36,7 +36,7 @@ impl Calls {
         match operation {
             Operation::Get { key } => self.get(*key).await,
             Operation::Put { key, value } => self.put(*key, value).await,
-            Operation::ReadModifyWrite { key, value } => {
+            Operation::GetAndPut { key, value } => {
                 self.get(*key).await?;
                 self.put(*key, value).await
             }

@@ -41,7 +41,8 @@ pub fn draw(results: &[RowResult]) -> Option<String> {
     let width = CHART[0].len() * PANEL_WIDTH;
     let height = top - LINE_HEIGHT;
     Some(format!(
-        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {width} {height}' width='{width}' role='img'>\n\
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {width} {height}' \
+         width='{width}' height='{height}'>\n\
          {STYLE}\n<text y='14'>{TITLE}</text>\n{}\n</svg>",
         elements.join("\n")
     ))
