@@ -108,6 +108,8 @@ type pages struct {
 	isEmpty bool
 
 	open *stream
+	// The timeout of the attempt that opened the stream. Its later pages may be as slow as its first one.
+	streamTimeout time.Duration
 	// Whether the open stream has returned a page.
 	hasPage bool
 }
@@ -164,12 +166,13 @@ func (p *pages) next(ctx context.Context) (page, error) {
 		if p.open == nil {
 			call.choose(ctx)
 			p.open, failure = p.core.open(ctx, call.address, p.method, p.request, call.attemptTimeout)
+			p.streamTimeout = min(call.attemptTimeout, time.Until(call.deadline))
 			p.hasPage = false
 		}
 		if failure == nil {
 			page := p.newPage()
 			isEnd := false
-			failure, isEnd = p.open.receive(page, call.attemptTimeout)
+			failure, isEnd = p.open.receive(page, max(p.streamTimeout, call.attemptTimeout))
 			switch {
 			case isEnd && (len(*p.cursor) == 0 || !p.hasPage):
 				return nil, nil

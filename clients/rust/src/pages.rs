@@ -55,6 +55,8 @@ pub(crate) struct Pages<R: PagedRequest> {
     is_single: bool,
     /// The open stream and its node.
     open: Option<(Address, Streaming<R::Response>)>,
+    /// The timeout of the attempt that opened the stream. Its later pages may be as slow as its first one.
+    stream_timeout: Duration,
     /// Whether the open stream has returned a page.
     received_any: bool,
     /// Whether all requested items have been read.
@@ -71,6 +73,7 @@ impl<R: PagedRequest> Pages<R> {
             deadline,
             is_single: false,
             open: None,
+            stream_timeout: Duration::ZERO,
             received_any: false,
             finished: limit == Some(0),
         }
@@ -119,7 +122,11 @@ impl<R: PagedRequest> Pages<R> {
         let mut attempts = Attempts::new(&self.client, Target::Any, Effect::ReadOnly, self.deadline);
         loop {
             if let Some((address, pages)) = &mut self.open {
-                let timeout = if self.is_single { attempts.remaining() } else { attempts.attempt_timeout() };
+                let timeout = if self.is_single {
+                    attempts.remaining()
+                } else {
+                    self.stream_timeout.max(attempts.attempt_timeout()).min(attempts.remaining())
+                };
                 let failure = match tokio::time::timeout(timeout, pages.message()).await {
                     Ok(Ok(Some(response))) => {
                         self.received_any = true;
@@ -142,6 +149,7 @@ impl<R: PagedRequest> Pages<R> {
                 attempts.after_failure(&failure).await?;
             }
             let attempt = attempts.next()?;
+            self.stream_timeout = attempt.timeout;
             let address = Address::clone(&attempt.address);
             let request = self.request.clone();
             // Otherwise the request has no deadline, because the caller decides how fast pages are

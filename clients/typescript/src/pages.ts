@@ -63,6 +63,8 @@ export async function* pages<Request extends PageRequest>(
   let left = limit;
   let cursor = unlessEmpty(options.cursor);
   let stream: ResponseStream<PageResponse> | undefined;
+  // The timeout of the attempt that opened the stream. Its later pages may be as slow as its first one.
+  let streamTimeoutMs = 0;
   try {
     while (left > 0) {
       const attempts = new Attempts(core, 'read_only', options);
@@ -73,8 +75,10 @@ export async function* pages<Request extends PageRequest>(
           const connection = await attempts.connect();
           const position = { limit: left === Infinity ? undefined : left, cursor };
           stream = connection.stream(method, { ...request, ...common, ...position }, options.signal);
+          streamTimeoutMs = attempts.timeoutMs;
         }
-        const response: PageResponse | AttemptFailure | undefined = await stream.next(attempts.timeoutMs);
+        const timeoutMs = Math.max(streamTimeoutMs, attempts.timeoutMs);
+        const response: PageResponse | AttemptFailure | undefined = await stream.next(timeoutMs);
         if (response instanceof AttemptFailure) {
           await attempts.fail(response, stream.connection);
           stream = undefined;

@@ -1,5 +1,6 @@
 """Scans, queries and watches without I/O. They continue on another node after a failure."""
 
+import time
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,6 +16,8 @@ _PROGRESS_INTERVAL_MS = 5_000
 # After this time in seconds, a watch continues with a new request, so that a node that does not
 # respond is noticed.
 _WATCH_TIMEOUT = 60.0
+# A timeout of grpcio applies to a whole stream. After a slow page, it allows this many such pages.
+_SLOW_PAGES_PER_STREAM = 3
 
 _ScanRequest = _wire.message("ScanRequest")
 _QueryRequest = _wire.message("QueryRequest")
@@ -174,6 +177,7 @@ class Pages:
         self._left = limit
         self._deadline = deadline
         self._is_finished = limit == 0
+        self._last_page_seconds = 0.0
         self._stream: Stream | None = None
 
     def next(self) -> Steps[list[Item] | None]:
@@ -207,11 +211,14 @@ class Pages:
 
     def _receive(self) -> Steps[Any]:
         attempts = Attempts(self._core, "read_only", self._deadline)
+        if self._last_page_seconds > attempts.attempt_timeout:
+            attempts.attempt_timeout = _SLOW_PAGES_PER_STREAM * self._last_page_seconds
         while not self._is_finished:
             if self._stream is None:
                 node = yield from attempts.next_node()
                 self._stream = Stream(node, self._method, self._request, attempts.timeout())
             stream = self._stream
+            began = time.monotonic()
             try:
                 outcome = yield Read(stream)
             except GeneratorExit:
@@ -219,6 +226,7 @@ class Pages:
                 raise
             if outcome is not None and not isinstance(outcome, Failure):
                 stream.has_responded = True
+                self._last_page_seconds = time.monotonic() - began
                 return outcome
             self._stream = None
             if outcome is None:

@@ -153,6 +153,7 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
 }
 
 async fn slow_reads_succeed(language: &Language) -> anyhow::Result<()> {
+    const PAGES: usize = 8;
     let environment = [
         ("TRILITH_DRIVER_DEADLINE_MS", TIMEOUT.as_millis().to_string()),
         ("TRILITH_DRIVER_ATTEMPT_MS", ATTEMPT_TIMEOUT.as_millis().to_string()),
@@ -161,10 +162,18 @@ async fn slow_reads_succeed(language: &Language) -> anyhow::Result<()> {
     let node = &cluster.nodes[0];
     let Client { name, driver } = Client::start(language, &node.address(), &environment).await?;
     driver.call(call("put")).await??;
+    // A page of a scripted node has two keys.
+    for number in 1..2 * PAGES {
+        driver
+            .call(json!({ "op": "put", "table": "t", "key": format!("k{number}"), "value": "v" }))
+            .await??;
+    }
     node.always(Step::RunAfter(ATTEMPT_TIMEOUT * 3 / 2));
     let item = driver.call(call("get")).await??;
     let items = driver.call(json!({ "op": "scan", "table": "t" })).await??;
     ensure!(item["value"] == "v" && items[0]["key"] == "k", "{name} reads {item} and {items}");
+    let streams = node.take_stale_flags().len();
+    ensure!(streams < PAGES, "{name} opens {streams} streams for {PAGES} slow pages");
     driver.finish().await
 }
 

@@ -22,6 +22,8 @@ public final class Pages implements AutoCloseable {
     private ByteString cursor;
     /** How many items may follow. 0: any number. */
     private long left;
+    /** The timeout of the attempt that opened the stream. Its later pages may be as slow as its first one. */
+    private long streamTimeoutMillis;
     /** Whether the open stream has returned a page. */
     private boolean hasPage;
     private volatile boolean isFinished;
@@ -129,9 +131,11 @@ public final class Pages implements AutoCloseable {
         }
         if (!source.isOpen()) {
             source.open(attempts, cursor, left);
+            streamTimeoutMillis = attempts.timeoutMillis();
             hasPage = false;
         }
-        return source.next(attempts.timeoutMillis()).thenCompose(outcome -> {
+        long timeoutMillis = Math.max(streamTimeoutMillis, attempts.timeoutMillis());
+        return source.next(timeoutMillis).thenCompose(outcome -> {
             if (isFinished) {
                 return read(attempts);
             }
