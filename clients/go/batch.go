@@ -192,11 +192,19 @@ func (t *Table) runOperations(
 	}
 	if slices.ContainsFunc(operations, func(operation Operation) bool { return operation.isWrite }) {
 		*retry = &wire.Retry{}
-		call.number(*retry, len(operations))
+		call.number(*retry, storedResponses(request))
 		defer t.core.sequences.end(call.ticket)
 	}
 	err := call.run(ctx, method, request, response)
 	return call.history, err
+}
+
+// storedResponses returns the number of responses that nodes store for a write.
+func storedResponses(request proto.Message) int {
+	if batch, isBatch := request.(*wire.BatchRequest); isBatch && !batch.GetAtomic() {
+		return len(batch.GetOperations())
+	}
+	return 1
 }
 
 // withHistory returns the error of a write in a batch, after earlier attempts at the whole batch.

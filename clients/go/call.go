@@ -74,9 +74,9 @@ func (t *Table) newCall(key string) *call {
 }
 
 // number gives a write its sequence number.
-func (c *call) number(retry *wire.Retry, operations int) {
+func (c *call) number(retry *wire.Retry, responses int) {
 	c.retry, c.effect = retry, sequenced
-	c.ticket = c.sequences.begin(uint64(operations))
+	c.ticket = c.sequences.begin(uint64(responses))
 	retry.Client = c.ticket.session.client
 	retry.Sequence = c.ticket.sequence
 }

@@ -169,7 +169,7 @@ class Attempts:
         `failure_in` returns the failure in a response, if the request should be repeated.
         """
         sequences = self._core.sequences
-        responses = len(request.operations) if method is BATCH else 1
+        responses = len(request.operations) if method is BATCH and not request.atomic else 1
         ticket = sequences.begin(responses) if self._effect == "sequenced" else None
         try:
             while True:

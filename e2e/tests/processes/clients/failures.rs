@@ -149,6 +149,7 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     client.fails(&["Unavailable"], &["Unavailable"]).await?;
     client.driver.finish().await?;
     slow_reads_succeed(language).await?;
+    an_atomic_write_takes_one_sequence_number(language, &without_timeouts).await?;
     a_slow_write_keeps_its_response(language, &without_timeouts).await
 }
 
@@ -174,6 +175,27 @@ async fn slow_reads_succeed(language: &Language) -> anyhow::Result<()> {
     ensure!(item["value"] == "v" && items[0]["key"] == "k", "{name} reads {item} and {items}");
     let streams = node.take_stale_flags().len();
     ensure!(streams < PAGES, "{name} opens {streams} streams for {PAGES} slow pages");
+    driver.finish().await
+}
+
+async fn an_atomic_write_takes_one_sequence_number(
+    language: &Language,
+    environment: &[(&str, String)],
+) -> anyhow::Result<()> {
+    let cluster = Cluster::of(1).await;
+    let node = &cluster.nodes[0];
+    let Client { name, driver } = Client::start(language, &node.address(), environment).await?;
+    let operations = ["{a}1", "{a}2"].map(|key| json!({ "op": "put", "key": key, "value": "v" }));
+    for write in [
+        json!({ "op": "batch", "operations": operations, "atomic": true, "async": true }),
+        json!({ "op": "txn", "if": [], "then": operations, "else": [], "async": true }),
+        json!({ "op": "batch", "operations": operations, "async": true }),
+        json!({ "op": "put", "key": "k", "value": "v", "async": true }),
+    ] {
+        driver.call(write).await??;
+    }
+    let sequences: Vec<_> = node.retries().iter().map(|retry| retry.sequence).collect();
+    ensure!(sequences == [1, 2, 3, 5], "{name} sends the sequence numbers {sequences:?}");
     driver.finish().await
 }
 
