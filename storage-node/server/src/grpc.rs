@@ -106,3 +106,5 @@ mod access_tests;
 mod join_tests;
 #[cfg(test)]
 mod metering_tests;
+#[cfg(test)]
+mod watch_tests;

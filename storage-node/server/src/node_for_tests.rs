@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proto::v1::credential::Kind;
 use proto::v1::grant::Right;
-use proto::v1::{Addresses, Credential, Grant, Grants, PutUserRequest, User};
+use proto::v1::{Addresses, CreateTableRequest, Credential, Grant, Grants, PutUserRequest, User};
 use sha2::{Digest, Sha256};
 use state_machine::access::{AccessPolicy, SecurityMode};
 use storage_node::config::{self, Settings, ThisMachine};
@@ -43,6 +43,21 @@ pub async fn start_node(folder: &TempDir) -> Arc<Node> {
     let unused = "127.0.0.1:1".to_owned();
     let addresses = Addresses { grpc: unused.clone(), peer: unused, ..Addresses::default() };
     Node::start(config, addresses, clock::now(), Environment::default()).await.unwrap()
+}
+
+/// Starts a cluster of one node, with a table.
+pub async fn start_cluster(folder: &TempDir, table: &str, partitions: u32) -> Arc<Node> {
+    let node = start_node(folder).await;
+    node.create().await.unwrap();
+    let table = CreateTableRequest {
+        name: table.to_owned(),
+        partitions,
+        wait: true,
+        ..CreateTableRequest::default()
+    };
+    let operations = Operations::new(Arc::clone(&node), Protocol::Grpc);
+    operations.admin(&operations.context(TIMEOUT), table).await.unwrap();
+    node
 }
 
 /// Access control that knows the user.

@@ -153,26 +153,6 @@ fn the_events_of_a_clear_are_merged_for_a_watch_with_many_interests() {
     assert_eq!(slots, [0..=255, 256..=511, 512..=767, 768..=16383]);
 }
 
-#[test]
-fn a_partition_with_a_backlog_does_not_starve_the_others_in_a_watch() {
-    const BACKLOG: usize = 16;
-    let cluster = Cluster::start();
-    let table = TABLE_WITH_PARTITIONS;
-    let begin =
-        BeginWatch { table: table.to_owned(), interests: vec![Interest::default()], ..BeginWatch::default() };
-    let router = &cluster.operations.member().unwrap().router;
-    let context = cluster.operations.context(TIMEOUT);
-    let mut watch = cluster.runtime.block_on(Watch::begin(router, &context, begin)).unwrap();
-    // Each of these fills a response.
-    (0..BACKLOG).for_each(|number| cluster.put(table, format!("{{a}}{number}"), 0..0, 300 << 10));
-    let responses = std::iter::repeat_with(|| cluster.runtime.block_on(watch.next()).unwrap());
-    let mut keys = responses.flat_map(|response| response.events).map(|event| event.key);
-    // By then, the watch has found the other partitions idle.
-    assert_eq!(keys.nth(2).unwrap(), "{a}2");
-    cluster.put(table, "b".to_owned(), 0..0, 0);
-    assert!(keys.take(BACKLOG / 2).any(|key| key == "b"));
-}
-
 /// Continues after the longest key of any node. A cursor has only a checksum.
 fn with_forged_cursor(call: &Call, cursor: &[u8]) -> Call {
     let key = Bytes::from("own/".repeat(MAX_KEY_SIZE.0 as usize / 4));
