@@ -2,6 +2,7 @@
 
 use std::iter;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use rustix::process::Pid;
@@ -68,6 +69,14 @@ impl RedisServer {
 
     pub fn process_id(&self) -> anyhow::Result<Pid> {
         self.process.id()
+    }
+
+    /// Saves all databases as an RDB file in a folder. Returns the path of the file.
+    pub async fn save_rdb(&self, folder: &Path) -> anyhow::Result<String> {
+        let file = folder.join("dump.rdb").display().to_string();
+        let port = self.address.port().to_string();
+        super::programs::run("redis-cli", &["-p", &port, "--rdb", &file], b"").await?.success()?;
+        Ok(file)
     }
 }
 

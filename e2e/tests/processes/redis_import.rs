@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::{shell, trilith};
-use e2e::redis::{Connection, RedisServer, Reply, encode, programs};
+use e2e::redis::{Connection, RedisServer, Reply, encode};
 use e2e::{Cluster, ClusterOptions, Scenario};
 use rand::RngExt as _;
 
@@ -89,9 +89,7 @@ async fn each_database_is_imported_into_its_own_table() -> anyhow::Result<()> {
         select(redis.address(), database).await?.command(&["SET", "origin", database]).await?;
     }
     let folder = tempfile::tempdir()?;
-    let file = folder.path().join("dump.rdb").display().to_string();
-    let port = redis.address().port().to_string();
-    programs::run("redis-cli", &["-p", &port, "--rdb", &file], b"").await?.success()?;
+    let file = redis.save_rdb(folder.path()).await?;
     let url = |path: &str| format!("redis://{}{path}", redis.address());
     let imports: [(&[&str], _, _, _); 4] = [
         (&[&url("/2")], "2", "2", "0"),
@@ -123,9 +121,7 @@ async fn an_import_resumes_with_the_database_in_which_it_stopped() -> anyhow::Re
         select(redis.address(), database).await?.command(&["SET", key, "imported"]).await?;
     }
     let folder = tempfile::tempdir()?;
-    let file = folder.path().join("dump.rdb").display().to_string();
-    let port = redis.address().port().to_string();
-    programs::run("redis-cli", &["-p", &port, "--rdb", &file], b"").await?.success()?;
+    let file = redis.save_rdb(folder.path()).await?;
 
     let stopped = trilith(&cluster.endpoints(), &["import", &file]).await?;
     stopped.failed_with(1, "not imported yet: database 3")?;
@@ -156,9 +152,7 @@ async fn from_the_server(cluster: &Cluster, redis: &RedisServer, strings: &Strin
 async fn from_a_file(cluster: &Cluster, redis: &RedisServer, strings: &Strings) -> anyhow::Result<()> {
     cluster.create_table("dumped", 3).await?;
     let folder = tempfile::tempdir()?;
-    let file = folder.path().join("dump.rdb").display().to_string();
-    let port = redis.address().port().to_string();
-    programs::run("redis-cli", &["-p", &port, "--rdb", &file], b"").await?.success()?;
+    let file = redis.save_rdb(folder.path()).await?;
     let import = async |more: &[&str]| {
         let arguments = [&["import", file.as_str(), "--db", "2", "-t", "dumped"], more].concat();
         trilith(&cluster.endpoints(), &arguments).await
