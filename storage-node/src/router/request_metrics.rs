@@ -37,13 +37,14 @@ pub(super) struct RequestMetrics {
     kind: OperationLabel,
     /// The operations of a non-atomic batch, which are counted one by one.
     parts: Vec<OperationLabel>,
-    /// The first key of a native operation, and the size. Only set if slow operations are logged.
+    /// The first key and the size. Only set if slow operations are logged.
     key: Bytes,
     bytes: usize,
     began: Instant,
     /// The request waits for a deletion, so its time is no latency.
     waits: bool,
     span: Option<Box<Span>>,
+    /// Also None if the commands were rejected before routing.
     commands: Option<RedisCommands>,
     _in_flight: InFlight,
 }
@@ -82,9 +83,7 @@ impl RequestMetrics {
             _ => metrics.waits = awaited_key(kind).is_some(),
         }
         if router.parts.slow.is_on() {
-            if !matches!(kind, OperationKind::Execute(_)) {
-                metrics.key = kind.first_key().cloned().unwrap_or_default();
-            }
+            metrics.key = kind.first_key().cloned().unwrap_or_default();
             metrics.bytes = kind.encoded_len();
         }
         metrics

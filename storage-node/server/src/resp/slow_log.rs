@@ -54,3 +54,29 @@ fn entry(slow: SlowOperation) -> Reply {
         Reply::bulk(slow.client_name),
     ])
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use proto::v1::{CommandLine, ExecuteRequest, Reason};
+    use storage_node::observability::Protocol;
+
+    use crate::Operations;
+    use crate::node_for_tests::{self, TIMEOUT};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_slow_command_that_is_rejected_before_routing_has_its_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let node = node_for_tests::start_cluster(&folder, "other", 1).await;
+        node.slow.set_threshold(Some(Duration::ZERO));
+        let context = Operations::new(Arc::clone(&node), Protocol::Redis).context(TIMEOUT);
+        let commands = vec![CommandLine { words: vec!["GET".into(), "k".into()] }];
+        let request = ExecuteRequest { commands, ..ExecuteRequest::default() };
+        let failure = node.member().unwrap().execute(&context, "missing", request).await.unwrap_err();
+        assert_eq!(failure.reason(), Reason::UnknownTable);
+        assert_eq!(node.slow.recent().pop().unwrap().key.unwrap(), "k");
+        node.stop().await;
+    }
+}
