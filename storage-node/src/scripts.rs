@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use commands::scripts::ScriptEngine;
+use commands::scripts::{ScriptEngine, digest_of, source_of};
 use futures::future::BoxFuture;
 use state_machine::partition::execution::MAX_SMALL_MEMORY_BYTES;
 
@@ -98,8 +98,8 @@ impl Scripts {
 
     /// Caches a script that a client of this node runs. The client may send only its digest from now on, also after
     /// the loss of the leader.
-    pub async fn remember(&self, user: &str, source: &Bytes) {
-        if !self.engine.has_source(user, source) {
+    pub async fn remember(&self, user: &str, digest: &str, source: &Bytes) {
+        if !self.contains(user, digest.as_bytes()) {
             // The leader reports an invalid script.
             let _ = self.load(user, source.clone()).await;
         }
@@ -117,4 +117,14 @@ impl Scripts {
         }
         self.flush_local(user);
     }
+}
+
+/// The digest of the script that a command runs.
+pub(crate) fn script_digest(words: &[Bytes]) -> Option<String> {
+    if let Some(source) = source_of(words) {
+        return Some(lua::digest(source));
+    }
+    let digest = digest_of(words)?;
+    let is_valid = digest.len() == lua::DIGEST_BYTES && digest.iter().all(u8::is_ascii_hexdigit);
+    is_valid.then(|| String::from_utf8_lossy(digest).to_ascii_lowercase())
 }

@@ -79,11 +79,6 @@ impl Engine {
         Ok(self.compile(user, source, None)?.digest.clone())
     }
 
-    /// Whether a script is cached.
-    pub fn has_source(&self, user: &str, source: &[u8]) -> bool {
-        self.source(user, program::digest(source).as_bytes()).is_some()
-    }
-
     /// The source of a cached script.
     pub fn source(&self, user: &str, digest: &[u8]) -> Option<Bytes> {
         self.cache.lock().get(user, digest).map(|program| program.source.clone())

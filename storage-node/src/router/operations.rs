@@ -36,7 +36,7 @@ use crate::observability::slow::SlowOperations;
 use crate::observability::traces::Traces;
 use crate::raft::Groups;
 use crate::raft::network::peers::Peers;
-use crate::scripts::Scripts;
+use crate::scripts::{Scripts, script_digest};
 use crate::security::access::{AccessControl, Action, Caller};
 use crate::storage::disk::DiskMonitor;
 
@@ -89,13 +89,19 @@ pub(super) struct PreparedOperation {
     pub(super) table: Table,
     pub(super) kind: OperationKind,
     pub(super) permit: Permit,
+    /// The digest of the script of each Redis command. Empty: no command runs a script.
+    pub(super) script_digests: Vec<Option<String>>,
 }
 
 impl PreparedOperation {
-    /// The request, if it runs scripts.
-    fn scripts(&self) -> Option<&ExecuteRequest> {
-        let OperationKind::Execute(request) = &self.kind else { return None };
-        (self.kind.may_grow() && execution::has_script(request)).then_some(request)
+    pub(super) fn new(table: Table, kind: OperationKind, permit: Permit) -> Self {
+        let script_digests = match &kind {
+            OperationKind::Execute(request) if kind.may_grow() && execution::has_script(request) => {
+                request.commands.iter().map(|line| script_digest(&line.words)).collect()
+            }
+            _ => Vec::new(),
+        };
+        Self { table, kind, permit, script_digests }
     }
 
     /// The bucket that determines the partition.
@@ -291,18 +297,18 @@ impl Router {
         let number = self.number(context, &mut prepared);
         let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
         let outcome = match prepared {
-            PreparedOperation { kind: OperationKind::Batch(batch), table, permit } if !batch.atomic => self
-                .scatter(context, &permit, &table, batch)
-                .map(|outcome| (Ok(outcome), Attempts::default()))
-                .boxed(),
+            PreparedOperation { kind: OperationKind::Batch(batch), table, permit, .. } if !batch.atomic => {
+                self.scatter(context, &permit, &table, batch)
+                    .map(|outcome| (Ok(outcome), Attempts::default()))
+                    .boxed()
+            }
             prepared => {
                 let prepared = Arc::new(prepared);
-                let has_scripts = prepared.scripts().is_some();
-                metrics.keep_commands(&prepared, has_scripts, context);
-                if has_scripts {
-                    self.begin_with_scripts(context, prepared)
-                } else {
+                metrics.keep_commands(&prepared, context);
+                if prepared.script_digests.is_empty() {
                     self.begin_routed(context, prepared)
+                } else {
+                    self.begin_with_scripts(context, prepared)
                 }
             }
         };
@@ -337,10 +343,11 @@ impl Router {
 
     /// The client must not get NOSCRIPT after the loss of the only node that has its script.
     async fn cache_scripts(&self, user: &str, prepared: &PreparedOperation) {
-        let Some(request) = prepared.scripts() else { return };
-        for line in &request.commands {
+        let OperationKind::Execute(request) = &prepared.kind else { return };
+        for (line, digest) in request.commands.iter().zip(&prepared.script_digests) {
+            let Some(digest) = digest else { continue };
             if let Some(source) = commands::scripts::source_of(&line.words) {
-                self.parts.scripts.remember(user, source).await;
+                self.parts.scripts.remember(user, digest, source).await;
             } else if let Some(digest) = commands::scripts::digest_of(&line.words) {
                 self.parts.scripts.fetch(user, digest).await;
             }
@@ -429,7 +436,7 @@ impl Router {
             self.map().stored_settings(table.id).map(options).unwrap_or_default();
         let permit = authorized.admit(&table, max_rate, Demand::of(&kind, context.counted_operations))?;
         touch::fill_in(&mut kind, touch_on_read_ms);
-        Ok(PreparedOperation { table, kind, permit })
+        Ok(PreparedOperation::new(table, kind, permit))
     }
 }
 

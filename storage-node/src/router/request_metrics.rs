@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::scripts;
 use placement::NodeId;
 use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason, TraceContext};
 use proto::{Code, OperationKind, ResultKind};
@@ -52,7 +51,6 @@ pub(super) struct RequestMetrics {
 /// A request with Redis commands.
 struct RedisCommands {
     prepared: Arc<PreparedOperation>,
-    has_scripts: bool,
     client: Option<ClientPresence>,
     /// The index of the command that the slow log names.
     slowest: usize,
@@ -129,11 +127,10 @@ impl RequestMetrics {
     }
 
     /// Keeps a request until its end, if it has Redis commands.
-    pub fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>, has_scripts: bool, context: &Context) {
+    pub fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>, context: &Context) {
         if matches!(prepared.kind, OperationKind::Execute(_)) {
             let prepared = Arc::clone(prepared);
-            self.commands =
-                Some(RedisCommands { prepared, has_scripts, client: context.client.clone(), slowest: 0 });
+            self.commands = Some(RedisCommands { prepared, client: context.client.clone(), slowest: 0 });
         }
     }
 
@@ -177,10 +174,9 @@ impl RequestMetrics {
         self.table.commands.count_lookups(response.hits, response.misses);
         let Some(commands) = &mut self.commands else { return };
         commands.slowest = response.slowest_command as usize;
-        let Some(request) = commands.request().filter(|_| commands.has_scripts) else { return };
-        for (line, reply) in request.commands.iter().zip(&response.replies) {
-            if let Some(digest) = script_digest(&line.words).filter(|_| !reply.starts_with(b"-NOSCRIPT")) {
-                self.router.parts.metrics.operations.scripts.of(&digest).add(1, self.began.elapsed());
+        for (digest, reply) in commands.prepared.script_digests.iter().zip(&response.replies) {
+            if let Some(digest) = digest.as_ref().filter(|_| !reply.starts_with(b"-NOSCRIPT")) {
+                self.router.parts.metrics.operations.scripts.of(digest).add(1, self.began.elapsed());
             }
         }
     }
@@ -240,22 +236,12 @@ impl RedisCommands {
     fn slowest_call(&self) -> Option<RedisCall<'_>> {
         Some(RedisCall {
             command: execution::find(self.slowest_words())?.name,
-            script: script_digest(self.slowest_words()).unwrap_or_default(),
+            script: self.prepared.script_digests.get(self.slowest).cloned().flatten().unwrap_or_default(),
             user: &self.request()?.environment.as_ref()?.user,
             client_address: self.client.as_ref().map_or("", ClientPresence::address),
             client_name: self.client.as_ref().map(ClientPresence::name).unwrap_or_default(),
         })
     }
-}
-
-/// The digest of the script that a command runs.
-fn script_digest(words: &[Bytes]) -> Option<String> {
-    if let Some(source) = scripts::source_of(words) {
-        return Some(lua::digest(source));
-    }
-    let digest = scripts::digest_of(words)?;
-    let is_valid = digest.len() == lua::DIGEST_BYTES && digest.iter().all(u8::is_ascii_hexdigit);
-    is_valid.then(|| String::from_utf8_lossy(digest).to_ascii_lowercase())
 }
 
 /// Begins the span of an operation that another node forwarded, if that node records the trace.

@@ -182,10 +182,8 @@ impl Router {
             let place = *place;
             let kind = sub_batch.operations.pop().and_then(|operation| operation.operation);
             let Some(kind) = kind else { return std::future::ready(Vec::new()).boxed() };
-            let done = self.begin_routed(
-                context,
-                Arc::new(PreparedOperation { table: table.clone(), kind, permit: permit.clone() }),
-            );
+            let done = self
+                .begin_routed(context, Arc::new(PreparedOperation::new(table.clone(), kind, permit.clone())));
             return done
                 .map(move |(outcome, _)| vec![(place, outcome.unwrap_or_else(ResultKind::Failure).into())])
                 .boxed();
@@ -281,11 +279,8 @@ fn with_memory_limit(
 }
 
 fn prepare(permit: &Permit, table: &Table, operations: Vec<Operation>) -> Arc<PreparedOperation> {
-    Arc::new(PreparedOperation {
-        permit: permit.clone(),
-        table: table.clone(),
-        kind: BatchRequest { operations, ..BatchRequest::default() }.into(),
-    })
+    let batch = BatchRequest { operations, ..BatchRequest::default() };
+    Arc::new(PreparedOperation::new(table.clone(), batch.into(), permit.clone()))
 }
 
 /// Whether operations did not fit into their entry, and the results of the others are small enough to wait
