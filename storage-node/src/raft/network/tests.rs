@@ -1,6 +1,7 @@
 //! Tests with several nodes in one process, over real connections.
 
 mod exchange;
+mod heartbeats;
 mod memory;
 pub(in crate::raft) mod node;
 mod replicas;

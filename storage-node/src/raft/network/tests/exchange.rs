@@ -38,6 +38,8 @@ pub struct Recorder {
     /// Each append takes one permit.
     pub permits: Arc<Semaphore>,
     pub appended: AtomicUsize,
+    /// The delay of the response to a heartbeat.
+    pub heartbeat_delay: Option<Duration>,
     /// The commit index in each append.
     pub commit_indexes: Arc<Mutex<Vec<Option<u64>>>>,
     /// The number of append streams that were dropped.
@@ -51,6 +53,7 @@ impl Default for Recorder {
         Self {
             permits: Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)),
             appended: AtomicUsize::new(0),
+            heartbeat_delay: None,
             commit_indexes: Arc::default(),
             streams_ended: Arc::default(),
             installed: Mutex::default(),
@@ -98,6 +101,9 @@ impl Endpoint for Recorder {
     ) -> Result<AppendResult<TypeConfig>, String> {
         self.appended.fetch_add(1, Ordering::Relaxed);
         self.commit_indexes.lock().push(request.leader_commit.map(|id| id.index()));
+        if let Some(delay) = self.heartbeat_delay {
+            tokio::time::sleep(delay).await;
+        }
         Ok(flushed(&request))
     }
 
