@@ -60,11 +60,11 @@ pub(super) fn balance_load<'a>(
     if !has_busy_node(current, model) {
         return outcome;
     }
-    let before = model.bottlenecks(current);
+    let before = model.bottlenecks(&model.utilisation(current));
     let min_gain = MIN_GAIN + model.sampling_error();
     let mut best: Option<Vec<f64>> = None;
     let mut consider = |draft: Draft<'a>| {
-        let after = model.bottlenecks(&draft);
+        let after = model.bottlenecks(&model.utilisation(&draft));
         let beats = |best: &Vec<f64>| is_better(&after, best, 0.0, MIN_GAIN);
         if !is_better(&after, &before, BUSY_UTILISATION, min_gain) || !best.as_ref().is_none_or(beats) {
             return;
@@ -105,11 +105,12 @@ pub(super) fn overloading(
     planned: &Draft<'_>,
     model: &CostModel<'_>,
 ) -> BTreeSet<PartitionId> {
-    let (before, after) = (model.utilisation(current), model.utilisation(planned));
+    let before = model.utilisation(current);
+    let after = model.utilisation(planned);
     let mean = model.mean_utilisation(current, &model.weights(current));
     // A hot key raises the mean. The way back may then relieve a node that is below it.
     let may_be_undone =
-        is_better(&model.bottlenecks(current), &model.bottlenecks(planned), LOW_UTILISATION, TOLERANCE);
+        is_better(&model.bottlenecks(&before), &model.bottlenecks(&after), LOW_UTILISATION, TOLERANCE);
     let ceiling = if may_be_undone { LOW_UTILISATION } else { LOW_UTILISATION.max(mean * (1.0 + TOLERANCE)) };
     let is_overloaded = |node| after[node] > ceiling.max(before[node] * (1.0 + TOLERANCE / 2.0));
     let harms = |partition: &&DraftPartition| {

@@ -96,9 +96,8 @@ impl<'a> CostModel<'a> {
         utilisation
     }
 
-    /// The predicted utilisation of each node or, if that is higher, of its machine. The highest comes first.
-    pub(super) fn bottlenecks(&self, draft: &Draft<'_>) -> Vec<f64> {
-        let own = self.utilisation(draft);
+    /// The utilisation of each node or, if that is higher, of its machine. The highest comes first.
+    pub(super) fn bottlenecks(&self, own: &PerNode<f64>) -> Vec<f64> {
         let mut all = Vec::new();
         for (members, cores) in &self.machines {
             let shared = members.iter().map(|node| own[*node] * self.capacity[*node]).sum::<f64>() / cores;
