@@ -382,14 +382,9 @@ impl Watch {
                 self.next_progress = clock::now() + self.progress_interval;
                 return Ok(self.response(WatchResponse::default()));
             }
-            // The delay is not restarted by other events.
-            if self.retry_at.is_none() && !self.delayed.is_empty() {
-                self.retry_at = Some(clock::now() + RETRY_DELAY);
-            }
+            self.schedule_retry();
             tokio::select! {
-                // A replica that fails at once has raised the signal. Without the delay, this loop would
-                // never yield.
-                ready = self.signal.take() => self.ready.extend(ready.difference(&self.delayed)),
+                signalled = self.signal.take() => self.make_ready(signalled),
                 changed = self.map.changed() => {
                     if changed.is_err() {
                         return Err(failure::shutting_down());
@@ -397,10 +392,7 @@ impl Watch {
                     self.apply_map()?;
                 }
                 _ = self.policy.changed() => self.check_rights()?,
-                () = sleep_until(self.retry_at) => {
-                    self.retry_at = None;
-                    self.ready.extend(std::mem::take(&mut self.delayed));
-                }
+                () = sleep_until(self.retry_at) => self.retry_delayed(),
                 () = tokio::time::sleep_until(self.next_progress) => {
                     self.progress_due = true;
                     self.ready = self.partitions.keys().copied().collect();

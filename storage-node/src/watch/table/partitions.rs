@@ -10,7 +10,7 @@ use proto::v1::Failure;
 use state_machine::partition::history::configured_retention;
 use state_machine::watch::resume_token;
 
-use super::{PartitionState, Source, Watch, restart_needed};
+use super::{PartitionState, RETRY_DELAY, Source, Watch, restart_needed};
 use crate::raft::Group;
 use crate::raft::health::Health;
 use crate::seams::clock;
@@ -142,20 +142,40 @@ impl Watch {
         if self.map.has_changed().unwrap_or(false) {
             self.apply_map()?;
         }
-        let now = clock::now();
-        let mut due = &self.signal.take().now_or_never().unwrap_or_default() - &self.delayed;
-        if !self.delayed.is_empty() && *self.retry_at.get_or_insert(now + super::RETRY_DELAY) <= now {
-            self.retry_at = None;
-            due.append(&mut self.delayed);
+        if let Some(signalled) = self.signal.take().now_or_never() {
+            self.make_ready(signalled);
         }
-        due.retain(|partition| !self.ready.contains(partition));
-        self.ready.extend(due);
+        self.schedule_retry();
+        let now = clock::now();
+        if self.retry_at.is_some_and(|retry_at| retry_at <= now) {
+            self.retry_delayed();
+        }
         if now > self.next_progress + self.progress_interval {
             self.progress_due = false;
             self.next_progress = now + self.progress_interval;
             self.check_contact()?;
         }
         Ok(())
+    }
+
+    /// Queues partitions for reading, except for delayed ones. A replica that fails at once has raised the signal.
+    /// Without the delay, the watch would never yield.
+    pub(super) fn make_ready(&mut self, mut partitions: BTreeSet<PartitionId>) {
+        partitions.retain(|partition| !self.delayed.contains(partition) && !self.ready.contains(partition));
+        self.ready.extend(partitions);
+    }
+
+    /// Starts the delay of the delayed partitions. Other events do not restart it.
+    pub(super) fn schedule_retry(&mut self) {
+        if self.retry_at.is_none() && !self.delayed.is_empty() {
+            self.retry_at = Some(clock::now() + RETRY_DELAY);
+        }
+    }
+
+    pub(super) fn retry_delayed(&mut self) {
+        self.retry_at = None;
+        let delayed = std::mem::take(&mut self.delayed);
+        self.make_ready(delayed);
     }
 
     /// Detects replicas without contact to their leader: they send no events and do not know that
