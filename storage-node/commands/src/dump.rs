@@ -12,7 +12,7 @@ use bytes::{BufMut as _, Bytes};
 
 use crate::arguments::{integer, is, non_negative, rest, word};
 use crate::collection::Collection;
-use crate::members::{MAX_SMALL_MEMBERS, all_entries};
+use crate::members::all_entries;
 use crate::rdb::{self, CollectionEncoder, Element, ElementReader, RdbInput};
 use crate::spec::Access::{Read, Write};
 use crate::spec::Keys;
@@ -64,14 +64,13 @@ fn encode_collection(context: &mut Context<'_>, key: &Bytes, item: Item) -> Resu
         context.hold(element.iter().map(|word| 2 * (word.len() + 2)).sum())?;
         encoder.push(&element).map_err(|_| context.store.damaged(key))
     };
-    if kind == Kind::Hash && collection.len() <= MAX_SMALL_MEMBERS {
-        // Applications rely on the order of a small hash.
+    if transfer::keeps_order(kind, collection.len()) {
         for entry in all_entries(context, &mut collection)? {
             push(context, element_of(kind, 0, &entry))?;
         }
         return Ok(encoder);
     }
-    for number in 0..if kind == Kind::Stream { streams::EXPORTED_TREES } else { 1 } {
+    for number in 0..transfer::exported_trees(kind) {
         let mut tree = collection.tree(context, number.into());
         let ranks = 0..tree.len();
         tree.scan(ranks, false, |context, entry| {

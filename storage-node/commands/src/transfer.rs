@@ -58,9 +58,8 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let mut collection = Collection::of_item(context, key, item)?;
     let (first_tree, mut from) =
         word(words, 2).split_first().map_or((0, &[][..]), |(tree, from)| (*tree, from));
-    let trees = if kind == Kind::Stream { streams::EXPORTED_TREES } else { 1 };
     let (mut elements, mut bytes, mut cursor) = (Vec::new(), 0, Vec::new());
-    for number in first_tree..trees {
+    for number in first_tree..exported_trees(kind) {
         let mut tree = collection.tree(context, number.into());
         let mut rank = match kind {
             Kind::List => from.try_into().map_or(0, u64::from_be_bytes).min(tree.len()),
@@ -92,8 +91,7 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         from = &[];
     }
     let length = collection.len();
-    if kind == Kind::Hash && length <= MAX_SMALL_MEMBERS && elements.len() as u64 == length {
-        // Applications rely on the order of a small hash.
+    if keeps_order(kind, length) && elements.len() as u64 == length {
         let entries = all_entries(context, &mut collection)?;
         elements = entries.iter().filter_map(|entry| element_of(kind, 0, entry)).map(reply_of).collect();
     }
@@ -116,6 +114,17 @@ pub(crate) fn check_complete(expires_at_ms: u64) -> Result<()> {
         return Err(Error::new("the collection is incomplete: finish its import, or delete it"));
     }
     Ok(())
+}
+
+/// The number of trees that have the elements of a collection.
+pub(crate) fn exported_trees(kind: Kind) -> u8 {
+    if kind == Kind::Stream { streams::EXPORTED_TREES } else { 1 }
+}
+
+/// Whether the elements must be exported in the order of [`all_entries`], and not in that of their tree. Applications
+/// rely on the order of a small hash.
+pub(crate) fn keeps_order(kind: Kind, length: u64) -> bool {
+    kind == Kind::Hash && length <= MAX_SMALL_MEMBERS
 }
 
 /// The words for an entry of a tree. `None`: it is damaged.
