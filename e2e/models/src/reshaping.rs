@@ -54,8 +54,8 @@ pub enum Rule {
     /// A replica is kept until the other replica on its node has absorbed it
     /// (`raft/groups/merge.rs`).
     KeptUntilAbsorbed,
-    /// The absorbing replica is flushed before the absorbed one is destroyed (`raft/groups.rs`,
-    /// `destroy`).
+    /// The absorbing replica is flushed before the absorbed one is destroyed
+    /// (`raft/groups/destruction.rs`).
     FlushedBeforeDestruction,
 }
 

@@ -3,6 +3,8 @@
 //! A replica is created only because the metadata lists it, never because a message arrived. It is
 //! destroyed only if a map that is *newer* than the one it was created from no longer lists it. So
 //! a map from a deposed metadata leader, or one that was not read completely, destroys nothing.
+//!
+//! [`creation`] and [`destruction`] have the steps for one replica.
 //! [`split`] creates the replicas of partitions that are split off. [`merge`] keeps the replicas of
 //! absorbed partitions while they are needed. [`restore`] protects the data of partitions that are
 //! restored from a backup, until they have a replica. [`damaged`] stops replicas and deletes their
@@ -15,7 +17,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use placement::{NodeId, Partition, PartitionId, ReplicaId, Revision};
@@ -27,20 +28,17 @@ use tokio::time::Instant;
 pub use self::copies::{RepairError, StateCopy};
 use self::damaged::StoppedReplica;
 pub use self::damaged::{DamagedReplica, mark_all_damaged};
-use self::split::{CreationGuard, InitialState, erase_buckets};
+use self::split::InitialState;
 pub use self::split::{SplitChildren, descriptor_in};
-use state_machine::engine::{Changes, StateEngine, StateError};
+use state_machine::engine::{StateEngine, StateError};
 use state_machine::group_state::Bootstrap;
-use state_machine::keys;
 use state_machine::meta::MapCache;
 use state_machine::partition::Descriptor;
 use state_machine::partition::ItemLayout;
-use state_machine::partition::restore::RestoreMarker;
 
-use super::group::{Group, StartError, StartOptions, Timing};
+use super::group::{Group, StartError, Timing};
 use super::network::endpoint::{Endpoint, Replicas};
 use super::network::peers::Peers;
-use super::network::vote_guard::VoteGuard;
 use super::raft_state_machine;
 use super::timers::ticker::Ticker;
 use crate::admission::EntryLimits;
@@ -50,11 +48,12 @@ use crate::observability::metrics::Metrics;
 use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
 use crate::raft::log::error::LogError;
-use crate::seams::simulation::{self, Rule};
-use crate::seams::{clock, threads};
+use crate::seams::{clock, simulation, threads};
 
 mod copies;
+mod creation;
 mod damaged;
+mod destruction;
 mod handover;
 mod initialization;
 mod merge;
@@ -338,212 +337,6 @@ impl Groups {
 
     fn has_urgent_work(&self) -> bool {
         !self.uninitialized.lock().is_empty() || self.has_waiting_replicas.load(Ordering::Acquire)
-    }
-
-    async fn create(
-        &self,
-        group: PartitionId,
-        replica: ReplicaId,
-        revision: Revision,
-        bootstrap: Bootstrap,
-        initial_state: InitialState,
-    ) -> Result<(), GroupsError> {
-        simulation::check(|| {
-            assert!(
-                self.is_still_assigned(group, replica, revision),
-                "the map does not list replica {replica}"
-            );
-        });
-        let Some(_turn) = CreationGuard::take(self, group) else {
-            // The task that is creating the replica may have to wait.
-            self.has_waiting_replicas.store(true, Ordering::Release);
-            return Ok(());
-        };
-        let _ownership = self.ownership.read().await;
-        if self.has_replica(group) {
-            return Ok(());
-        }
-        let is_incomplete = RestoreMarker::read(&*self.parts.engine, group)?.is_some();
-        if is_incomplete || initial_state == InitialState::FromBackup && !self.has_state(group)? {
-            self.awaits_restores.store(true, Ordering::Release);
-            return Ok(());
-        }
-        let record = ReplicaRecord {
-            group,
-            replica,
-            bootstrap: ReplicaOrigin { revision, bootstrap }.encode(),
-            state: ReplicaState::Alive,
-        };
-        if initial_state != InitialState::Empty && self.has_state(group)? {
-            // After the flush, the replica depends neither on the log of another partition nor on a backup.
-            let engine = Arc::clone(&self.parts.engine);
-            threads::blocking(move || engine.flush()).await?;
-        } else if self.has_other_owner(group, &record)? {
-            self.has_waiting_replicas.store(true, Ordering::Release);
-            return Ok(());
-        } else {
-            self.remove_leftovers(&record).await?;
-        }
-        self.parts.log.put_replica_record(record.clone()).await?;
-        self.release_buckets(group);
-        self.start(record, VoteGuard::none()).await
-    }
-
-    /// Whether the group has a replica on this node, running or damaged.
-    fn has_replica(&self, group: PartitionId) -> bool {
-        self.get(group).is_some() || self.stopped.lock().contains_key(&group)
-    }
-
-    /// The guard of a replica that has not run since this time.
-    fn restart_guard(&self, since: Instant) -> VoteGuard {
-        VoteGuard::after_restart(since.max(self.parts.process_began), self.parts.timing.election_timeout_max)
-    }
-
-    /// Starts a replica. With damaged state, it waits for its repair instead.
-    fn start(&self, record: ReplicaRecord, guard: VoteGuard) -> BoxFuture<'_, Result<(), GroupsError>> {
-        Box::pin(async move {
-            match self.try_start(&record, guard).await {
-                Err(error) if error.is_damage() => {
-                    tracing::error!(partition = %record.group, %error, "a replica cannot start, and must be repaired");
-                    self.add_stopped(record);
-                    Ok(())
-                }
-                started => started,
-            }
-        })
-    }
-
-    async fn try_start(&self, record: &ReplicaRecord, guard: VoteGuard) -> Result<(), GroupsError> {
-        let ReplicaRecord { group, replica, .. } = *record;
-        let made = ReplicaOrigin::of(record)?;
-        let log = self.parts.log.store(group, replica)?;
-        let applied = raft_state_machine::applied_in(group, &*self.parts.engine)?;
-        let has_gap = applied.map(|id| id.index()) < log.purged().map(|id| id.index());
-        if has_gap && simulation::is_enabled(Rule::CopiesReachTheLog) {
-            let why = "it lacks entries that were purged from the log".to_owned();
-            return Err(StateError::Damaged { what: format!("partition {group}"), why }.into());
-        }
-        log.drop_superseded(applied)?;
-        let started = Group::start(StartOptions {
-            group,
-            replica,
-            bootstrap: made.bootstrap,
-            log,
-            engine: Arc::clone(&self.parts.engine),
-            peers: Arc::clone(&self.parts.peers),
-            pools: self.parts.pools.clone(),
-            entries: Arc::clone(&self.parts.entries),
-            timing: self.parts.timing,
-            stamp: Arc::clone(&self.parts.stamp),
-            guard,
-            metrics: Arc::clone(&self.parts.metrics),
-            split_children: Some(Arc::clone(&self.split_children)),
-            ownership: Arc::clone(&self.ownership),
-        })
-        .await?;
-        self.created_from.lock().insert(replica, made.revision);
-        if group != PartitionId::META {
-            self.uninitialized.lock().insert(group, clock::now());
-        }
-        let replaced = self.running.write().insert(group, started);
-        assert!(replaced.is_none(), "partition {group} has two replicas on this node");
-        simulation::check(|| self.assert_one_owner_per_bucket());
-        self.stopped.lock().remove(&group);
-        tracing::info!(partition = %group, %replica, "replica started");
-        Ok(())
-    }
-
-    /// A frozen replica does not count: another one absorbs its buckets before it is destroyed.
-    fn assert_one_owner_per_bucket(&self) {
-        let running = self.all().into_iter().filter_map(|group| group.applied().descriptor());
-        let mut owners: Vec<_> = running.filter(|owned| owned.frozen_for.is_none()).collect();
-        owners.sort_unstable_by_key(|owned| (owned.table, owned.buckets.first));
-        for (lower, upper) in owners.iter().zip(owners.iter().skip(1)) {
-            assert!(!lower.overlaps(upper), "two replicas own the same bucket: {lower:?} and {upper:?}");
-        }
-    }
-
-    /// Stops a replica and deletes its data. The record is marked first, then the state is deleted,
-    /// then the log. So the next start completes the deletion after a crash.
-    async fn destroy(&self, group: &Arc<Group>) -> Result<(), GroupsError> {
-        if !self.remove_running(group) {
-            // It was stopped for a repair, which has the map applied again.
-            return Ok(());
-        }
-        tracing::info!(partition = %group.group, replica = %group.replica, "destroying a replica that the partition map no longer lists");
-        group.stop().await;
-        group.applied().ended().await;
-        if group.applied().is_frozen() {
-            // After a crash, the absorbing partition must not have to repeat the merge without this
-            // data.
-            let engine = Arc::clone(&self.parts.engine);
-            threads::blocking(move || engine.flush()).await?;
-        }
-        self.parts.log.begin_destroy(group.replica).await?;
-        self.created_from.lock().remove(&group.replica);
-        self.erase(&self.parts.log.replica_record(group.replica)?).await
-    }
-
-    /// Removes a replica from the running ones. False if another task has done so.
-    fn remove_running(&self, group: &Arc<Group>) -> bool {
-        let mut running = self.running.write();
-        let is_running = running.get(&group.group).is_some_and(|current| Arc::ptr_eq(current, group));
-        if is_running {
-            running.remove(&group.group);
-        }
-        drop(running);
-        is_running
-    }
-
-    /// Completes the deletions that a crash or damaged state has interrupted.
-    async fn complete_deletions(&self) -> Result<(), GroupsError> {
-        for record in self.parts.log.replica_records() {
-            if record.state == ReplicaState::Destroying {
-                self.erase(&record).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// A new replica must start without state. It would take leftovers of its group for its own
-    /// state, and never request the rest.
-    async fn remove_leftovers(&self, record: &ReplicaRecord) -> Result<(), GroupsError> {
-        let (group, replica) = (record.group, record.replica);
-        if raft_state_machine::applied_in(group, &*self.parts.engine)?.is_some() {
-            tracing::warn!(partition = %group, %replica, "removing the state of an earlier replica");
-            self.erase_state(record).await?;
-        }
-        Ok(())
-    }
-
-    async fn erase(&self, record: &ReplicaRecord) -> Result<(), GroupsError> {
-        // A repair must not give these buckets to another replica between the check and the deletion.
-        let _ownership = self.ownership.read().await;
-        self.erase_state(record).await?;
-        self.parts.log.finish_destroy(record.replica).await?;
-        Ok(())
-    }
-
-    async fn erase_state(&self, record: &ReplicaRecord) -> Result<(), GroupsError> {
-        let (group, made) = (record.group, ReplicaOrigin::of(record)?);
-        let engine = Arc::clone(&self.parts.engine);
-        let others = self.owned_by_others(group)?;
-        threads::blocking(move || -> Result<(), StateError> {
-            let mut changes = Changes::default();
-            match made.bootstrap {
-                Bootstrap::Partition(born) => {
-                    // The last descriptor is on record, unless the replica never applied anything.
-                    let owned = descriptor_in(group, &*engine)?.unwrap_or(born);
-                    erase_buckets(&owned, &others, &mut changes);
-                }
-                Bootstrap::Meta => changes.delete_range(keys::meta_records()),
-            }
-            changes.delete_range(keys::records_of(group));
-            engine.write(changes)?;
-            engine.flush()
-        })
-        .await?;
-        Ok(())
     }
 
     /// Flushes the state and purges the logs up to there. Returns the number of groups.
