@@ -11,7 +11,7 @@ export interface Column<Row> {
   cell: (row: Row) => ComponentChildren;
   /** What the column sorts and filters by. Without it, the column does neither. */
   value?: (row: Row) => Value;
-  kind?: 'number' | 'text';
+  kind?: 'number' | 'name' | 'text';
 }
 
 interface CommonProps<Row> {

@@ -45,13 +45,14 @@ const COLUMNS: Column<Operation>[] = [
   { name: 'Outcome', value: ({ outcome }) => outcome, cell: ({ outcome }) => <span class={outcome === 'done' ? '' : 'bad'}>{outcome}</span> },
   {
     name: 'Leader',
+    kind: 'name',
     value: leaderOf,
     cell: (operation) => {
       const leader = leaderOf(operation);
       return leader === null ? '–' : <Link href={nodePath(leader)}>{leader}</Link>;
     },
   },
-  { name: 'Received by', value: ({ node }) => node, cell: ({ node }) => node },
+  { name: 'Received by', kind: 'name', value: ({ node }) => node, cell: ({ node }) => node },
   { name: 'Request', kind: 'number', value: ({ requestBytes }) => requestBytes, cell: ({ requestBytes }) => bytes(requestBytes) },
 ];
 
