@@ -13,6 +13,7 @@ line is the name of a test, in which `*` stands for any text. It must match a te
 """
 
 import contextlib
+import ctypes
 import os
 import re
 import socket
@@ -23,6 +24,8 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
+# From linux/prctl.h.
+PR_SET_CHILD_SUBREAPER = 36
 # It only ends hangs.
 TEST_TIMEOUT_SECONDS = 120
 # Fewer passed tests mean that a run has ended early, or that the exceptions match too much.
@@ -93,13 +96,30 @@ def run_pytest(package, port, arguments):
         command = [programs / "pytest", *options, f"--timeout={TEST_TIMEOUT_SECONDS}", *arguments]
         # On an overloaded machine, a worker of RQ can kill its own process group instead of that of its job.
         folder = prepare("suites") / package
-        status = subprocess.run(command, cwd=folder, env=environment, start_new_session=True).returncode
+        status = run_and_reap_orphans(command, cwd=folder, env=environment, start_new_session=True)
         if status not in (0, 1):
             sys.exit(f"pytest has ended early, with status {status}")
         results = {}
         for outcome, test in (line.rstrip("\n").split(" ", 1) for line in outcomes):
             results[test] = results.get(test, True) and outcome == "passed"
         return results
+
+
+def run_and_reap_orphans(command, **options):
+    """Returns the status of a command.
+
+    RQ checks that a killed orphan is gone at once. Process 1 of a container may reap it late, or never.
+    """
+    if sys.platform == "linux" and ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1)) != 0:
+        sys.exit("this process cannot become a subreaper")
+    process = subprocess.Popen(command, **options)
+    try:
+        while True:
+            child, status = os.wait()
+            if child == process.pid:
+                return os.waitstatus_to_exitcode(status)
+    finally:
+        process.kill()
 
 
 def run_asynq(port, tests):
