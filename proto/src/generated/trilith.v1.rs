@@ -703,6 +703,9 @@ pub struct ExecuteRequest {
     /// The response must have `accesses`.
     #[prost(bool, tag = "13")]
     pub reports_accesses: bool,
+    /// The accesses of writes must have their `version`. That costs a read for each write.
+    #[prost(bool, tag = "14")]
+    pub reports_replaced_versions: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandLine {
@@ -810,7 +813,8 @@ pub struct KeyAccess {
     pub revision: u64,
     #[prost(bool, tag = "3")]
     pub is_write: bool,
-    /// The version of the item that was read or replaced; 0: the key was absent.
+    /// The version of the item that was read or replaced; 0: the key was absent. A write has it only
+    /// with `reports_replaced_versions`.
     #[prost(uint64, tag = "4")]
     pub version: u64,
 }

@@ -3343,22 +3343,23 @@ func (x *ReplyPair) GetValue() *Reply {
 }
 
 type ExecuteRequest struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Table           string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Commands        []*CommandLine         `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
-	Atomic          bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
-	Watched         []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
-	Resp3           bool                   `protobuf:"varint,5,opt,name=resp3,proto3" json:"resp3,omitempty"`
-	Retry           *Retry                 `protobuf:"bytes,6,opt,name=retry,proto3" json:"retry,omitempty"`
-	ReplyBytes      uint64                 `protobuf:"varint,7,opt,name=reply_bytes,json=replyBytes,proto3" json:"reply_bytes,omitempty"`
-	MustAdvance     bool                   `protobuf:"varint,8,opt,name=must_advance,json=mustAdvance,proto3" json:"must_advance,omitempty"`
-	BlockMs         uint64                 `protobuf:"varint,9,opt,name=block_ms,json=blockMs,proto3" json:"block_ms,omitempty"`
-	BlockedSinceMs  uint64                 `protobuf:"varint,10,opt,name=blocked_since_ms,json=blockedSinceMs,proto3" json:"blocked_since_ms,omitempty"`
-	Environment     *ExecuteEnvironment    `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
-	HasBlocked      bool                   `protobuf:"varint,12,opt,name=has_blocked,json=hasBlocked,proto3" json:"has_blocked,omitempty"`
-	ReportsAccesses bool                   `protobuf:"varint,13,opt,name=reports_accesses,json=reportsAccesses,proto3" json:"reports_accesses,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state                   protoimpl.MessageState `protogen:"open.v1"`
+	Table                   string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Commands                []*CommandLine         `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	Atomic                  bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
+	Watched                 []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
+	Resp3                   bool                   `protobuf:"varint,5,opt,name=resp3,proto3" json:"resp3,omitempty"`
+	Retry                   *Retry                 `protobuf:"bytes,6,opt,name=retry,proto3" json:"retry,omitempty"`
+	ReplyBytes              uint64                 `protobuf:"varint,7,opt,name=reply_bytes,json=replyBytes,proto3" json:"reply_bytes,omitempty"`
+	MustAdvance             bool                   `protobuf:"varint,8,opt,name=must_advance,json=mustAdvance,proto3" json:"must_advance,omitempty"`
+	BlockMs                 uint64                 `protobuf:"varint,9,opt,name=block_ms,json=blockMs,proto3" json:"block_ms,omitempty"`
+	BlockedSinceMs          uint64                 `protobuf:"varint,10,opt,name=blocked_since_ms,json=blockedSinceMs,proto3" json:"blocked_since_ms,omitempty"`
+	Environment             *ExecuteEnvironment    `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
+	HasBlocked              bool                   `protobuf:"varint,12,opt,name=has_blocked,json=hasBlocked,proto3" json:"has_blocked,omitempty"`
+	ReportsAccesses         bool                   `protobuf:"varint,13,opt,name=reports_accesses,json=reportsAccesses,proto3" json:"reports_accesses,omitempty"`
+	ReportsReplacedVersions bool                   `protobuf:"varint,14,opt,name=reports_replaced_versions,json=reportsReplacedVersions,proto3" json:"reports_replaced_versions,omitempty"`
+	unknownFields           protoimpl.UnknownFields
+	sizeCache               protoimpl.SizeCache
 }
 
 func (x *ExecuteRequest) Reset() {
@@ -3478,6 +3479,13 @@ func (x *ExecuteRequest) GetHasBlocked() bool {
 func (x *ExecuteRequest) GetReportsAccesses() bool {
 	if x != nil {
 		return x.ReportsAccesses
+	}
+	return false
+}
+
+func (x *ExecuteRequest) GetReportsReplacedVersions() bool {
+	if x != nil {
+		return x.ReportsReplacedVersions
 	}
 	return false
 }
@@ -7582,7 +7590,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x15.trilith.v1.ReplyPairR\x05pairs\"Y\n" +
 	"\tReplyPair\x12#\n" +
 	"\x03key\x18\x01 \x01(\v2\x11.trilith.v1.ReplyR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.trilith.v1.ReplyR\x05value\"\xfb\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.trilith.v1.ReplyR\x05value\"\xb7\x04\n" +
 	"\x0eExecuteRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x123\n" +
 	"\bcommands\x18\x02 \x03(\v2\x17.trilith.v1.CommandLineR\bcommands\x12\x16\n" +
@@ -7599,7 +7607,8 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\venvironment\x18\v \x01(\v2\x1e.trilith.v1.ExecuteEnvironmentR\venvironment\x12\x1f\n" +
 	"\vhas_blocked\x18\f \x01(\bR\n" +
 	"hasBlocked\x12)\n" +
-	"\x10reports_accesses\x18\r \x01(\bR\x0freportsAccesses\"#\n" +
+	"\x10reports_accesses\x18\r \x01(\bR\x0freportsAccesses\x12:\n" +
+	"\x19reports_replaced_versions\x18\x0e \x01(\bR\x17reportsReplacedVersions\"#\n" +
 	"\vCommandLine\x12\x14\n" +
 	"\x05words\x18\x01 \x03(\fR\x05words\"T\n" +
 	"\n" +

@@ -108,9 +108,11 @@ impl Target<'_> {
             Box::pin(retry(self.operations, timeout, |_| tracking.join(self.table))).await?;
         }
         let reports_accesses = self.tracking.is_some_and(|tracking| tracking.needs_accesses(self.table));
+        let reports_replaced_versions =
+            reports_accesses && self.tracking.is_some_and(|tracking| tracking.options.skips_own_writes);
         let attempt = |deadline| {
             let resp3 = self.version == Version::Resp3;
-            let request = ExecuteRequest { resp3, reports_accesses, ..request() };
+            let request = ExecuteRequest { resp3, reports_accesses, reports_replaced_versions, ..request() };
             let context =
                 Context { deadline, counted_operations: resent_commands, ..self.operations.context(timeout) };
             async move { self.operations.member()?.execute(&context, self.table, request).await }

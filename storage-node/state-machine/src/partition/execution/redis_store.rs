@@ -190,7 +190,7 @@ impl Store for RedisStore<'_> {
     fn set(&mut self, key: &Bytes, item: Option<Item>) -> Result<()> {
         self.check_key(key)?;
         self.check_writable(key)?;
-        let replaced = if self.unit.request.reports_accesses { self.version_of(key)? } else { 0 };
+        let replaced = if self.unit.request.reports_replaced_versions { self.version_of(key)? } else { 0 };
         self.with(|store| match item {
             Some(item) => store.put(stored(key), stored_item_of(item)).map(drop),
             None => store.delete(stored(key)),

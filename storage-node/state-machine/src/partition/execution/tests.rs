@@ -313,3 +313,15 @@ fn a_read_extends_the_ttl_of_a_collection_and_keeps_its_version() {
     let exec = ExecuteRequest { atomic: true, watched, ..request("PTTL l; LREM l 0 none; LLEN l") };
     assert_eq!(text(&it.execute(exec)), ":5000 :0 :20");
 }
+
+#[test]
+fn a_tracked_write_reads_the_replaced_version_only_on_request() {
+    let mut leader = leader();
+    let mut access_of = |line, reports_replaced_versions| {
+        let tracked = ExecuteRequest { reports_accesses: true, reports_replaced_versions, ..request(line) };
+        leader.execute(tracked).accesses.remove(0)
+    };
+    let first = access_of("SET k 1", false);
+    assert_eq!(access_of("SET k 2", true).version, first.revision);
+    assert_eq!(access_of("SET k 3", false).version, 0);
+}
