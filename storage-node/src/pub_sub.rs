@@ -11,6 +11,7 @@
 mod broadcast;
 mod channels;
 mod committed;
+mod delivery_waits;
 mod pattern_index;
 mod remote_subscribers;
 mod send_queue;
@@ -19,4 +20,5 @@ mod subscriber_reports;
 pub use broadcast::Broadcast;
 pub use channels::{Channels, Inbox, Message, Subscriber};
 pub use committed::{CommittedMessages, MessageWatch};
+pub use delivery_waits::DeliveryWaits;
 pub use pattern_index::TooManyPatterns;

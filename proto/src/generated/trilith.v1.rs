@@ -11733,13 +11733,14 @@ pub struct DeliverMessagesResponse {
     #[prost(uint64, repeated, tag = "1")]
     pub receivers: ::prost::alloc::vec::Vec<u64>,
 }
-/// Returns when the subscribers on the called node have a committed message, or after a timeout.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AwaitMessageRequest {
-    #[prost(string, tag = "1")]
-    pub table: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "2")]
-    pub position: ::core::option::Option<MessagePosition>,
+/// Returns when the subscribers on the called node have committed messages, or after a timeout.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AwaitMessagesRequest {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    /// The last message of each bucket.
+    #[prost(message, repeated, tag = "2")]
+    pub positions: ::prost::alloc::vec::Vec<MessagePosition>,
 }
 /// Tells another node how many subscribers this one has, for PUBLISH in scripts and transactions.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -90,7 +90,7 @@ node_calls! {
             Err(failure::invalid("the messages are for another node"))
         }
     };
-    AwaitMessageRequest -> (): |node, call| {
+    AwaitMessagesRequest -> (): |node, call| {
         node.committed_messages.await_delivery(&call).await;
         Ok(())
     };

@@ -32,7 +32,7 @@ use crate::control::node_clock::NodeClock;
 use crate::control::planner::Planner;
 use crate::observability::history::History;
 use crate::observability::metrics::{Lag, Metrics};
-use crate::pub_sub::{Broadcast, CommittedMessages};
+use crate::pub_sub::{Broadcast, CommittedMessages, DeliveryWaits};
 use crate::raft::groups::{self, Groups, GroupsError};
 use crate::raft::log::Log;
 use crate::raft::log::error::LogError;
@@ -104,6 +104,7 @@ pub struct Member {
     /// Sends published messages to all nodes.
     pub broadcast: Broadcast,
     pub committed_messages: Arc<CommittedMessages>,
+    delivery_waits: Arc<DeliveryWaits>,
     pub saver: Arc<Saver>,
     pub clocks: NodeClock,
     /// The metrics of this node over time.
@@ -337,6 +338,7 @@ impl Member {
         let member = Arc::new(Self {
             broadcast: Broadcast::new(id, Arc::clone(&node.channels), Arc::clone(&router)),
             committed_messages,
+            delivery_waits: Arc::default(),
             planner,
             cluster,
             node: id,

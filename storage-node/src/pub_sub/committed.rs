@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use placement::Bucket;
+use placement::{Bucket, TableId};
 use proto::v1::{
-    AwaitMessageRequest, Event, Failure, MessagePosition, PubSubChannel, PublishedMessage, SubscriptionKind,
+    AwaitMessagesRequest, Event, Failure, MessagePosition, PubSubChannel, PublishedMessage, SubscriptionKind,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::Channels;
 use crate::admission::pattern_pacer::StepCount;
 use crate::router::{Context, Router};
+use crate::seams::clock;
 use crate::watch::Subject;
 use crate::watch::shared::{Consumer, SharedWatch, SharedWatches};
 
-/// A publisher waits this long for a node whose replica is behind.
+/// A call waits this long for a node whose replica is behind.
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(700);
 
 pub type MessageWatch = SharedWatch<TableMessages>;
@@ -54,18 +55,21 @@ impl CommittedMessages {
         self.watches.join(&self.router, context, &table, &self.stop, consumer).await
     }
 
-    /// Waits until the subscribers on this node have a message. A later PUBLISH then cannot overtake it.
-    pub async fn await_delivery(&self, request: &AwaitMessageRequest) {
-        let table = self.router.find_table(&request.table).ok();
-        let Some(watch) = table.and_then(|table| self.watches.get(table.id)) else { return };
+    /// Waits until the subscribers on this node have messages. A later PUBLISH then cannot overtake them.
+    pub async fn await_delivery(&self, request: &AwaitMessagesRequest) {
+        let Some(watch) = self.watches.get(TableId(request.table)) else { return };
         let delivered =
             |position: MessagePosition| watch.reached(Bucket(position.bucket as u16), position.revision);
         let overdue = *watch.consumer.overdue.lock();
-        let position = request.position.unwrap_or_default();
-        if tokio::task::unconstrained(delivered(overdue)).now_or_never().is_some()
-            && tokio::time::timeout(DELIVERY_TIMEOUT, delivered(position)).await.is_err()
-        {
-            *watch.consumer.overdue.lock() = position;
+        if tokio::task::unconstrained(delivered(overdue)).now_or_never().is_none() {
+            return;
+        }
+        let deadline = clock::now() + DELIVERY_TIMEOUT;
+        for position in &request.positions {
+            if tokio::time::timeout_at(deadline, delivered(*position)).await.is_err() {
+                *watch.consumer.overdue.lock() = *position;
+                return;
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use placement::NodeId;
 use proto::convert::node_bytes;
-use proto::v1::{AwaitMessageRequest, ExecuteRequest, ExecuteResponse, Failure, ReportSubscribersRequest};
+use proto::v1::{AwaitMessagesRequest, ExecuteRequest, ExecuteResponse, Failure, ReportSubscribersRequest};
 
 use super::Member;
 use crate::pub_sub::Channels;
@@ -14,16 +14,19 @@ use crate::router::Context;
 impl Member {
     /// Runs Redis commands on a table, and waits until the nodes that respond have delivered their messages.
     pub async fn execute(
-        &self,
+        self: &Arc<Self>,
         context: &Context,
         table: &str,
         mut request: ExecuteRequest,
     ) -> Result<ExecuteResponse, Failure> {
         table.clone_into(&mut request.table);
         let response = self.router.execute(context, request).await?;
-        if response.last_message.is_some() {
-            let request = AwaitMessageRequest { table: table.to_owned(), position: response.last_message };
-            self.ask_nodes(self.node_ids(), request).boxed().count().await;
+        if let Some(position) = response.last_message
+            && let Ok(table) = self.router.find_table(table).map(|table| table.id)
+        {
+            let member = Arc::clone(self);
+            let call_nodes = move |request| Arc::clone(&member).await_messages(request);
+            self.delivery_waits.add(table, position, call_nodes).cancelled().await;
         }
         Ok(response)
     }
@@ -39,6 +42,10 @@ impl Member {
             }
             channels.reports.confirm();
         }
+    }
+
+    async fn await_messages(self: Arc<Self>, request: AwaitMessagesRequest) {
+        self.ask_nodes(self.node_ids(), request).boxed().count().await;
     }
 
     /// Returns the nodes that need all subscriptions.
