@@ -3,6 +3,7 @@
 //! All of them pass the strict verification of OpenSSL, which Python uses since 3.13. Times are seconds
 //! since 1970.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use rcgen::Error;
@@ -11,6 +12,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
+use rustls::crypto::CryptoProvider;
 
 /// How long a CA is valid: ten years.
 pub const AUTHORITY_SECONDS: i64 = 3_652 * 24 * 60 * 60;
@@ -68,6 +70,12 @@ impl Identity {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         Ok(Self { certificate: parameters.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
     }
+}
+
+/// The cryptography with which TLS connections use and verify certificates.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange: see docs/operating/security.md")]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn parameters(name: &str, now: i64, seconds: i64) -> CertificateParams {

@@ -179,7 +179,7 @@ mod tests {
     fn is_accepted(authority: &Path, certificate: &Path, name: &str) -> bool {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(authority).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = issuer::crypto_provider();
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
         let certificate = CertificateDer::from_pem_file(certificate).unwrap();
@@ -213,7 +213,7 @@ mod tests {
         let is_signed_by = |kind: &str| {
             let mut roots = RootCertStore::empty();
             roots.add(CertificateDer::from_pem_file(authorities.join(kind).join("ca.crt")).unwrap()).unwrap();
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = issuer::crypto_provider();
             let verifier =
                 WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
             let certificate = CertificateDer::from_pem_file(out.join("tls.crt")).unwrap();

@@ -1,7 +1,6 @@
 //! `trilith user …`
 
 use anyhow::ensure;
-use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHasher as _};
 use clap::{Args, Subcommand, ValueEnum};
 use proto::v1::credential::Kind;
@@ -289,9 +288,8 @@ fn new_credential(name: &str, password: bool) -> anyhow::Result<(Credential, Opt
 
 /// Hashes a password here, so that the cluster never receives it to store it.
 fn password_credential(password: &str) -> anyhow::Result<Credential> {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(anyhow::Error::msg)?;
     // The cluster accepts only hashes of the default cost.
-    let hash = Argon2::default().hash_password(password.as_bytes(), &salt).map_err(anyhow::Error::msg)?;
+    let hash = Argon2::default().hash_password(password.as_bytes())?;
     Ok(Credential { kind: Some(Kind::PasswordArgon2id(hash.to_string())) })
 }
 

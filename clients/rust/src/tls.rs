@@ -68,6 +68,8 @@ async fn config(ca: &Path, own: Option<(&PathBuf, &PathBuf)>) -> io::Result<Arc<
     for certificate in certificates(ca).await? {
         roots.add(certificate).map_err(|error| unusable(ca, &error))?;
     }
+    // An application may link several providers, and then rustls has no default.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange: see docs/operating/security.md")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(io::Error::other)?;

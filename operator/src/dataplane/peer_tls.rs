@@ -7,7 +7,6 @@ use std::time::Duration;
 use proto::PEER_NAME;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -39,7 +38,7 @@ impl PeerTls {
     /// Reads the CAs, the certificate and its key, in the PEM format.
     pub fn new(authorities: &[u8], certificate: &[u8], key: &[u8]) -> Result<Self, BadCertificate> {
         let key = PrivateKeyDer::from_pem_slice(key).map_err(BadCertificate::Pem)?;
-        let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ClientConfig::builder_with_provider(issuer::crypto_provider())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots(authorities)?)
             .with_client_auth_cert(parse(certificate)?, key)?;
@@ -58,7 +57,7 @@ impl PeerTls {
 /// They do not load a certificate that others would reject.
 pub fn verify_peer(authorities: &[u8], certificate: &[u8], now: i64) -> Result<(), BadCertificate> {
     let roots = Arc::new(roots(authorities)?);
-    let provider = Arc::new(ring::default_provider());
+    let provider = issuer::crypto_provider();
     let clients =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build()?;
     let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build()?;

@@ -1,6 +1,5 @@
 //! The password of a user: a generated one, or that in a declared Secret.
 
-use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHasher as _};
 use crds::KVUser;
 use k8s_openapi::api::core::v1::Secret;
@@ -72,8 +71,7 @@ impl Password {
 
     fn hashed(text: String, salt: &[u8]) -> argon2::password_hash::Result<Self> {
         // The cluster accepts only hashes of the default cost.
-        let hash =
-            Argon2::default().hash_password(text.as_bytes(), &SaltString::encode_b64(salt)?)?.to_string();
+        let hash = Argon2::default().hash_password_with_salt(text.as_bytes(), salt)?.to_string();
         Ok(Self { text, credential: Credential { kind: Some(Kind::PasswordArgon2id(hash)) } })
     }
 }

@@ -28,7 +28,6 @@ use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
 use encryption::{Cipher, KeyError, OpenedKey, UserKeys};
-use fs4::fs_std::FileExt;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId};
 use rustix::fs::OFlags;
@@ -246,10 +245,10 @@ impl DataFolder {
             .custom_flags(OFlags::NOFOLLOW.bits() as i32)
             .open(&file)
             .map_err(|source| FolderError::Io { path: file, source })?;
-        match FileExt::try_lock_exclusive(&lock) {
-            Ok(true) => Ok(Self { path: path.to_owned(), lock, writing: Mutex::default() }),
-            Ok(false) => Err(FolderError::InUse(path.to_owned())),
-            Err(source) => Err(failed(source)),
+        match lock.try_lock() {
+            Ok(()) => Ok(Self { path: path.to_owned(), lock, writing: Mutex::default() }),
+            Err(fs::TryLockError::WouldBlock) => Err(FolderError::InUse(path.to_owned())),
+            Err(fs::TryLockError::Error(source)) => Err(failed(source)),
         }
     }
 

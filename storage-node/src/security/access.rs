@@ -490,7 +490,6 @@ mod tests {
     use std::collections::BTreeMap;
 
     use argon2::PasswordHasher;
-    use argon2::password_hash::SaltString;
     use proto::Code;
     use proto::v1::User;
     use state_machine::meta::users::PASSWORD_HASH_PREFIX;
@@ -516,8 +515,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_and_a_password_authenticate_until_they_are_revoked() {
-        let salt = SaltString::encode_b64(b"0123456789abcdef").unwrap();
-        let hash = Argon2::default().hash_password(b"long password", &salt).unwrap().to_string();
+        let hash = Argon2::default().hash_password(b"long password").unwrap().to_string();
         assert!(hash.starts_with(PASSWORD_HASH_PREFIX), "clients hash with the default cost: {hash}");
         let token = Sha256::digest("token").to_vec().into();
         let credentials = [Kind::TokenSha256(token), Kind::PasswordArgon2id(hash)];

@@ -71,7 +71,7 @@ impl Setup {
     fn start_node(&mut self, files: &Data) {
         let chain = vec![CertificateDer::from_pem_slice(bytes(files, CERTIFICATE)).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(bytes(files, KEY)).unwrap();
-        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ServerConfig::builder_with_provider(issuer::crypto_provider());
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let mut connection =
             ServerConnection::new(Arc::new(builder.with_single_cert(chain, key).unwrap())).unwrap();

@@ -58,6 +58,7 @@ macro_rules! connect {
 /// Opens a store.
 pub fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupError> {
     // The HTTP client has no cryptography of its own. An error means that there is a default already.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange: see docs/operating/security.md")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let credentials = credentials.map(read_credentials).transpose()?;
     let (mut options, keys) = credentials.unwrap_or_else(|| (Vec::new(), KeyRing::new(None)));

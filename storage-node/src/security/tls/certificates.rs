@@ -219,6 +219,7 @@ fn parse_certificates(
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+#[expect(deprecated, reason = "ring has no post-quantum key exchange: see docs/operating/security.md")]
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

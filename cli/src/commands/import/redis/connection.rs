@@ -226,7 +226,7 @@ fn connect(url: &Url) -> io::Result<TcpStream> {
 /// Encrypts a connection, and verifies the server's certificate with the authorities that the system
 /// trusts.
 fn encrypt(stream: TcpStream, host: &str) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = issuer::crypto_provider();
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_platform_verifier())

@@ -313,7 +313,7 @@ fn responses_for(kinds: &[&[Kind]]) -> BTreeMap<String, RefOr<utoipa::openapi::R
             ResponseBuilder::new().description(description).content(MEDIA_TYPE, content.build());
         if may_be_transient {
             let seconds = ObjectBuilder::new().schema_type(Type::Integer).build();
-            let header = HeaderBuilder::new().schema(seconds).description(Some("Seconds")).build();
+            let header = HeaderBuilder::new().schema(Some(seconds)).description(Some("Seconds")).build();
             response = response.header("Retry-After", header);
         }
         (status.to_string(), RefOr::T(response.build()))

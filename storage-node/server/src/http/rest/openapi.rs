@@ -102,7 +102,7 @@ fn add_derived_operations(mut document: OpenApi) -> OpenApi {
         let operations =
             [&mut item.get, &mut item.put, &mut item.post, &mut item.patch, &mut item.delete, &mut item.head];
         for operation in operations.into_iter().flatten().filter(|_| in_table) {
-            operation.parameters.get_or_insert_default().insert(0, table_in_path());
+            operation.parameters.get_or_insert_default().insert(0, table_in_path().into());
             if let Some(id) = &mut operation.operation_id {
                 id.push_str("InTable");
             }
