@@ -13,10 +13,11 @@ deny=$(scripts/prebuilt.sh cargo-deny || command -v cargo-deny || scripts/cargo-
 features() {
     cargo tree --locked --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)$//' | sort --unique
 }
-# `make run` builds only some programs, `make test` builds all.
+# `make run` and `make test` build only some packages.
 twice=$({
     features --edges normal,build --package trilith-cli --package trilith-node
     features --edges normal,build --workspace --exclude trilith-fuzz
+    features --edges normal,build,dev --workspace --exclude=trilith-{bench,fuzz}
 } | sort --unique | comm -23 - <(features --edges normal,build,dev --workspace))
 if [ -n "$twice" ]; then
     printf 'These dependencies would be compiled twice, because tests enable more of their features. Add the features in Cargo.toml

@@ -19,6 +19,7 @@ table='
 fast
 docs
 site
+bench
 models
 bugs
 counts      valgrind
@@ -56,6 +57,7 @@ run_part() {
     case $part in
         docs) suite docs cargo test --locked --workspace --doc -- "${filters[@]}" ;;
         site) suite site scripts/site.sh ;;
+        bench) suite bench cargo test --locked --workspace --bin trilith-bench -- "${filters[@]}" ;;
         models) suite models cargo test --locked --manifest-path e2e/models/Cargo.toml --lib -- "${filters[@]}" ;;
         counts) suite counts make counts ARGS= ;;
         clients)
@@ -150,13 +152,16 @@ prepare() {
     done
 }
 
-# Builds all programs and tests. Each line of `programs` has the name of a test program, the folder of its
-# package, and its path. In this order, the long unit tests of the storage node start early.
+# Builds the tests, and the programs that the selected parts run. Each line of `programs` has the name of a
+# test program, the folder of its package, and its path. In this order, the long unit tests of the storage node
+# start early.
 programs=
 build() {
     [ -z "$programs" ] || return 0
     storage-node/console/build.sh || exit
-    programs=$(cargo build --locked --workspace --exclude trilith-fuzz --bins --tests --message-format=json-render-diagnostics |
+    [ "${parts[*]}" = fast ] || cargo build --locked --workspace --exclude trilith-fuzz --bins || exit
+    programs=$(cargo build --locked --workspace --exclude=trilith-{bench,fuzz} --tests \
+        --bin=trilith{,-node,-shop} --message-format=json-render-diagnostics |
         sed -nE 's/.*"manifest_path":"([^"]*)\/Cargo.toml".*"name":"([^"]*)".*"profile":\{[^}]*"test":true.*"executable":"([^"]*)".*/\2\t\1\t\3/p' |
         sort --reverse) || exit
     [ -n "$programs" ] || fail "Cargo did not print the paths of the tests."

@@ -81,6 +81,9 @@ const fn rule(
 }
 
 #[cfg(test)]
+mod chart_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -1,4 +1,4 @@
-//! Scripted nodes that fail. The tests of the Rust client in `clients/rust/tests/calls.rs` check more details.
+//! Scripted nodes that fail. The tests of the Rust client in `clients/rust/tests/client` check more details.
 
 use std::time::{Duration, Instant};
 

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::rbac::v1::PolicyRule;
-use operator::access::{CRDS_APPLY, RUN, Rule, Scope};
 
-const RULES: &str = include_str!("../../charts/trilith/templates/_rules.tpl");
-const ROLES: &str = include_str!("../../charts/trilith/templates/rbac.yaml");
-const CRDS: &str = include_str!("../../charts/trilith/templates/crds-upgrade.yaml");
+use super::{CRDS_APPLY, RUN, Rule, Scope};
+
+const RULES: &str = include_str!("../../../charts/trilith/templates/_rules.tpl");
+const ROLES: &str = include_str!("../../../charts/trilith/templates/rbac.yaml");
+const CRDS: &str = include_str!("../../../charts/trilith/templates/crds-upgrade.yaml");
 
 /// Group, resource and verb.
 type Permission = (String, String, String);
