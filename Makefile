@@ -12,8 +12,6 @@ MAKEFLAGS += --no-print-directory
 
 BINARIES := $(abspath $(or $(CARGO_TARGET_DIR),target))/debug
 OPTIMISED := $(abspath $(BINARIES)/../optimised)
-# Profile-guided optimisation of measured and released programs, for example: make release PGO=yes
-export PGO ?=
 
 # Arguments of many targets, for example: make run ARGS="--nodes 5"
 ARGS ?=

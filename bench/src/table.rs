@@ -1,4 +1,4 @@
-//! All loads. They also train the profile-guided optimisation of releases.
+//! All loads.
 
 use crate::row::Protocol::{self, Grpc, Redis, Rest, Stream};
 use crate::row::Setup::{self, AnyNode, Failover, Flood, Indexes, Memory, OneNode, Partitions, Plain, Tls};

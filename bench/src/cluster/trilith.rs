@@ -41,7 +41,7 @@ pub async fn start(program: &Path, row: &Row, folder: TempDir) -> anyhow::Result
         command.env("TRILITH_MEMORY", limit);
     }
     let log = folder.path().join("dev.log");
-    // Nodes write their profile for PGO only if they exit normally.
+    // `trilith dev` must stop its nodes before their folder is removed.
     let mut processes = vec![Process::start(&mut command, &log, Signal::TERM)?];
     retry(&mut processes, async || {
         ensure!(fs::read_to_string(&log)?.lines().any(|line| line == "ready"), "`trilith dev` is not ready");

@@ -39,13 +39,7 @@ fn commit(options: &Options) -> Option<String> {
         return None;
     }
     let commit = output(Command::new("git").args(["describe", "--always", "--dirty", "--exclude=*"])).ok()?;
-    let build = if cfg!(debug_assertions) {
-        "not optimised"
-    } else if option_env!("PGO") == Some("yes") {
-        "optimised with PGO"
-    } else {
-        "optimised without PGO"
-    };
+    let build = if cfg!(debug_assertions) { "not optimised" } else { "optimised" };
     Some(format!("{commit}, {build}"))
 }
 
