@@ -156,7 +156,8 @@ impl Global {
 impl Session {
     /// Creates a session with these flags. It connects on first use.
     pub fn new(global: &Global) -> Arc<Self> {
-        let (endpoint, source) = (global.endpoint.clone(), global.access.source.clone());
+        let endpoint = global.endpoint.clone();
+        let source = global.access.source.clone();
         Arc::new(Self { endpoint, source, options: global.options(true), client: OnceCell::new() })
     }
 

@@ -235,7 +235,8 @@ mod tests {
     use super::*;
 
     fn shown(value: &[u8], content: ContentKind) -> String {
-        let (key, value) = (Bytes::from("k"), Bytes::copy_from_slice(value));
+        let key = Bytes::from("k");
+        let value = Bytes::copy_from_slice(value);
         let item = Item { key, value, version: 3, content: content.into(), ..Item::default() };
         serde_json::to_string(&super::item(&item, true)).unwrap()
     }

@@ -58,7 +58,8 @@ fn changes_of_object(
             continue;
         }
         let path = format!("{path}/{key}");
-        let (old, new) = (old.get(key).unwrap_or(&Value::Null), new.get(key).unwrap_or(&Value::Null));
+        let old = old.get(key).unwrap_or(&Value::Null);
+        let new = new.get(key).unwrap_or(&Value::Null);
         match is_stricter(key, old, new).filter(|_| has_keywords) {
             Some(true) => changes.push(format!("{path} was restricted from {old} to {new}")),
             None if !old.is_null() => changes.extend(breaking_changes(api, &path, old, new)),
@@ -183,7 +184,8 @@ fn no_release_is_broken() {
         }
     }
     for (api, baseline, current) in files {
-        let (old, name) = (read(&baseline), baseline.display());
+        let old = read(&baseline);
+        let name = baseline.display();
         assert!(old.is_object(), "{name} is missing");
         let changes = compare(api, &old, &read(&current)).join("\n");
         assert!(

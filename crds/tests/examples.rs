@@ -108,7 +108,8 @@ fn the_autoscaler_fits_the_smallest_cluster() {
 #[test]
 fn the_secret_of_the_team_accepts_the_copy_of_its_user() {
     let documents = documents("other-namespace.yaml");
-    let (user, secret): (KVUser, Secret) = (round_trip(&documents[0]), round_trip(&documents[1]));
+    let user: KVUser = round_trip(&documents[0]);
+    let secret: Secret = round_trip(&documents[1]);
     assert_eq!(
         (secret.name_any(), secret.namespace()),
         (user.secret_name(), user.spec.secret.copy_to.clone())

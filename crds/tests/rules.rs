@@ -64,7 +64,8 @@ fn a_namespace_that_has_the_secret_of_a_user_cannot_be_removed() {
     let plain = user(json!({ "cluster": "kv" }));
     let labelled = user(json!({ "cluster": "kv", "secret": { "labels": { "a": "b" } } }));
     let errors = |after, before| validation_errors(definitions::kvusers(), after, before).join("\n");
-    let (team, other) = (copied("team"), copied("other"));
+    let team = copied("team");
+    let other = copied("other");
     for before in [None, Some(&plain), Some(&labelled), Some(&team)] {
         assert_eq!(errors(&team, before), "");
     }
@@ -443,7 +444,8 @@ fn encryption_is_chosen_when_a_cluster_is_created() {
         });
         cluster
     };
-    let (plain, encrypted) = (cluster(None), cluster(Some("orders-key")));
+    let plain = cluster(None);
+    let encrypted = cluster(Some("orders-key"));
     assert_eq!(cluster_errors(&encrypted, None), "");
     assert_eq!(cluster_errors(&cluster(Some("other-key")), Some(&encrypted)), "");
     for (new, old) in [(&plain, &encrypted), (&encrypted, &plain)] {

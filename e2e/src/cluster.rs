@@ -262,7 +262,8 @@ impl Cluster {
 
     /// Starts a stopped node, and returns at once.
     pub fn spawn(&mut self, node: usize, extra_arguments: &[&str]) -> anyhow::Result<()> {
-        let (program, common) = (self.program.display().to_string(), self.arguments.clone());
+        let program = self.program.display().to_string();
+        let common = self.arguments.clone();
         let node = self.node_mut(node)?;
         let mut command: Vec<_> = node.control_group.iter().flat_map(ControlGroup::prefix).collect();
         command.extend(node.addresses.command_prefix.clone());

@@ -41,7 +41,8 @@ pub fn number_index() -> IndexSettings {
 
 /// An index with default settings.
 pub fn index(name: &str, path: &str, kind: IndexType) -> IndexSettings {
-    let (name, path) = (name.to_owned(), path.to_owned());
+    let name = name.to_owned();
+    let path = path.to_owned();
     IndexSettings { name, path, r#type: kind.into(), ..IndexSettings::default() }
 }
 
@@ -74,7 +75,8 @@ impl Writer {
         log: &Arc<Mutex<WriteLog>>,
         options: WriterOptions,
     ) -> Self {
-        let (model, expiring) = (BTreeMap::new(), BTreeMap::new());
+        let model = BTreeMap::new();
+        let expiring = BTreeMap::new();
         Self { number, table, random, model, expiring, log: Arc::clone(log), options }
     }
 
@@ -98,7 +100,8 @@ impl Writer {
     }
 
     async fn write(&mut self) -> anyhow::Result<()> {
-        let (tag, number) = (self.random.random_range(0..TAGS), self.random.random_range(0..KEYS_OF_TAG));
+        let tag = self.random.random_range(0..TAGS);
+        let number = self.random.random_range(0..KEYS_OF_TAG);
         let key = format!("{{w{}-{tag}}}{number}", self.number);
         match self.random.random_range(0..10) {
             0 | 1 => match self.table.delete(key.clone(), None).await {
@@ -249,9 +252,11 @@ async fn items(
     wanted: QueryFilter,
     reverse: bool,
 ) -> anyhow::Result<Vec<(String, String)>> {
-    let (mut cursor, mut items) = (bytes::Bytes::new(), Vec::new());
+    let mut cursor = bytes::Bytes::new();
+    let mut items = Vec::new();
     loop {
-        let (wanted, limit) = (wanted.clone(), Some(7));
+        let wanted = wanted.clone();
+        let limit = Some(7);
         let options = QueryOptions { filter: wanted, reverse, limit, cursor, ..QueryOptions::default() };
         let mut query = table.query(index, &options);
         let Some(page) = query.next_page().await else { break };
@@ -302,7 +307,8 @@ pub async fn check_queries(table: &Table, model: &BTreeMap<String, String>) -> a
     };
     let long = "x".repeat(300);
     let some = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-    let (first, second) = (long.clone() + "1", long.clone() + "2");
+    let first = long.clone() + "1";
+    let second = long.clone() + "2";
     let queries: Vec<(QueryFilter, Matches)> = vec![
         (QueryFilter::All, Box::new(|_| true)),
         (QueryFilter::Missing, Box::new(|city| city.is_none())),

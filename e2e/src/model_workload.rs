@@ -56,7 +56,8 @@ impl ModelWorkload {
         let admin = client.admin().with_deadline(limit::timeout(MAX_OPERATION_TIME));
         admin.create_table(request).await?;
         let table = client.table(table).with_deadline(limit::timeout(MAX_OPERATION_TIME));
-        let (log, stop) = (Arc::new(Mutex::new(WriteLog::default())), Arc::new(AtomicBool::new(false)));
+        let log = Arc::new(Mutex::new(WriteLog::default()));
+        let stop = Arc::new(AtomicBool::new(false));
         let mut followers = Vec::new();
         for (name, keys, kind) in [
             ("all", Keys::All, WatcherKind::Steady),

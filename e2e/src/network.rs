@@ -157,8 +157,9 @@ impl Bridge {
     fn allocate_addresses(&mut self) -> anyhow::Result<NodeAddresses> {
         let node = self.nodes;
         self.nodes += 1;
-        let (space, outside, inside) =
-            (self.namespace(node), self.bridge_interface(node), format!("{}n{node}", self.interface_prefix));
+        let space = self.namespace(node);
+        let outside = self.bridge_interface(node);
+        let inside = format!("{}n{node}", self.interface_prefix);
         let address = self.address(node + 1);
         ip(&["netns", "add", &space])?;
         ip(&["link", "add", &outside, "type", "veth", "peer", "name", &inside, "netns", &space])?;

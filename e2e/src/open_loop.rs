@@ -54,7 +54,8 @@ impl Default for Progress {
 impl OpenLoopLoad {
     /// Starts the load with one write per interval.
     pub fn start(table: Table, history: Arc<History>, period: Duration) -> Self {
-        let (progress, stop) = (Arc::new(UnpoisonedMutex::default()), Arc::new(AtomicBool::new(false)));
+        let progress = Arc::new(UnpoisonedMutex::default());
+        let stop = Arc::new(AtomicBool::new(false));
         let worker = Worker { table, history, progress: Arc::clone(&progress) };
         let writes = tokio::spawn(worker.run(period, Arc::clone(&stop)));
         Self { progress, stop, writes }
@@ -110,7 +111,8 @@ impl Worker {
     }
 
     async fn write(self, number: u64, due: Instant) {
-        let (key, value) = (format!("pace-{}", number % KEYS), format!("pace #{number}"));
+        let key = format!("pace-{}", number % KEYS);
+        let value = format!("pace #{number}");
         let attempt = self.history.begin_write(&key, Write::Put(value.clone(), None));
         let result = self.table.put(key.clone(), value, PutOptions::default()).await;
         let outcome = match &result {

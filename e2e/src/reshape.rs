@@ -23,7 +23,8 @@ pub async fn start_random_move(admin: &Admin, random: &mut StdRng) -> anyhow::Re
         .replicas
         .get((at + 1) % partition.replicas.len())
         .context("the partition has no replica")?;
-    let (id, from) = (PartitionId(partition.partition), node(&replica.node)?);
+    let id = PartitionId(partition.partition);
+    let from = node(&replica.node)?;
     let holds = |bytes: &[u8]| partition.replicas.iter().any(|replica| replica.node == bytes);
     let request = match map.nodes.iter().find(|entry| !holds(&entry.node)) {
         Some(other) if random.random_bool(0.5) => {
@@ -46,7 +47,8 @@ pub async fn start_random_move(admin: &Admin, random: &mut StdRng) -> anyhow::Re
 /// Gives a table exactly this number of partitions. The cluster then splits or merges partitions in the
 /// background, and never by load. Its transactions are limited to one slot.
 pub async fn set_partition_count(admin: &Admin, table: &str, partitions: u32) -> anyhow::Result<()> {
-    let (name, partitions) = (table.to_owned(), Some(partitions));
+    let name = table.to_owned();
+    let partitions = Some(partitions);
     let max_partitions = partitions;
     let options = Some(proto::v1::TableOptions::with_transactions(proto::v1::Transactions::OneSlot));
     let request =

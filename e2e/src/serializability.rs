@@ -119,7 +119,8 @@ impl SerializabilityCheck {
         }
         let mut transfers = 0;
         for (ledger, history) in self.histories.iter().enumerate() {
-            let (table, history) = (table.clone(), Arc::clone(history));
+            let table = table.clone();
+            let history = Arc::clone(history);
             let random = StdRng::seed_from_u64(0);
             let mut writer = Writer { number: 0, ledger, table, history, random, transfers: 0 };
             // Transfers that were sent earlier may still be applied before this one.
@@ -319,7 +320,8 @@ mod tests {
             time: std::ops::Range<u64>,
             outcome: Outcome,
         ) -> Self {
-            let (began, ended) = (self.at(time.start), self.at(time.end));
+            let began = self.at(time.start);
+            let ended = self.at(time.end);
             self.history.transfers.push(Transfer {
                 previous_id: previous_id.to_owned(),
                 next,
@@ -331,7 +333,8 @@ mod tests {
         }
 
         fn read(mut self, state: LedgerState, time: std::ops::Range<u64>) -> Self {
-            let (began, ended) = (self.at(time.start), self.at(time.end));
+            let began = self.at(time.start);
+            let ended = self.at(time.end);
             self.history.reads.push(Read { state, began, ended });
             self
         }

@@ -57,8 +57,10 @@ pub struct TtlReport {
 impl TtlCheck {
     /// Starts the check. It writes one item per interval.
     pub fn begin(table: Table, period: Duration, mut random: StdRng) -> Self {
-        let (results, stop) = (Arc::new(Results::default()), Arc::new(AtomicBool::new(false)));
-        let (task_results, task_stop) = (Arc::clone(&results), Arc::clone(&stop));
+        let results = Arc::new(Results::default());
+        let stop = Arc::new(AtomicBool::new(false));
+        let task_results = Arc::clone(&results);
+        let task_stop = Arc::clone(&stop);
         let writes = tokio::spawn(async move {
             let mut ticks = interval(period);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

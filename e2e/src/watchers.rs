@@ -80,7 +80,8 @@ impl Watcher {
         };
         let mut watch = table.watch(options.clone());
         watch.begin().await?;
-        let (table, task_copy) = (table.clone(), Arc::clone(&copy));
+        let table = table.clone();
+        let task_copy = Arc::clone(&copy);
         let watch_loop = async move {
             let mut until_next = random.random_range(1..20);
             loop {

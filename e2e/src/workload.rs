@@ -114,7 +114,8 @@ impl Load {
 
     /// The same with clients that already have their table and deadline.
     pub fn start_on(&self, tables: &[impl Keys], history: Arc<History>, pause: Duration) -> RunningLoad {
-        let (errors, stop) = (Arc::new(UnpoisonedMutex::default()), Arc::new(AtomicBool::new(false)));
+        let errors = Arc::new(UnpoisonedMutex::default());
+        let stop = Arc::new(AtomicBool::new(false));
         let mut workers = JoinSet::new();
         for (worker, table) in (0..self.writers + self.readers).zip(tables.iter().cycle()) {
             let worker = Worker {

@@ -104,7 +104,8 @@ pub async fn reconcile_at<K: ReconciledResource>(
     context: &Context,
     now: Timestamp,
 ) -> kube::Result<Action> {
-    let (key, is_deleted) = (caches::namespaced_name(resource), resource.meta().deletion_timestamp.is_some());
+    let key = caches::namespaced_name(resource);
+    let is_deleted = resource.meta().deletion_timestamp.is_some();
     if is_deleted && !resource.finalizers().iter().any(|finalizer| finalizer == FINALIZER) {
         return Ok(forget::<K>(context, key));
     }
@@ -139,7 +140,8 @@ fn forget<K: ReconciledResource>(context: &Context, key: NamespacedName) -> Acti
 }
 
 fn schedule<K: ReconciledResource>(context: &Context, key: NamespacedName, next: NextReconcile) -> Action {
-    let (key, mut failures) = ((K::kind(&()).into_owned(), key), context.failures.lock());
+    let key = (K::kind(&()).into_owned(), key);
+    let mut failures = context.failures.lock();
     if matches!(next, NextReconcile::After(_) | NextReconcile::Done) {
         failures.remove(&key);
     }
@@ -168,8 +170,8 @@ mod tests {
         let server = ApiServer::default();
         let context = context(&server, caches(&server));
         let key = || NamespacedName { namespace: "shop".to_owned(), name: "orders".to_owned() };
-        let (after, second) =
-            (|seconds| Action::requeue(Duration::from_secs(seconds)), Duration::from_secs(1));
+        let after = |seconds| Action::requeue(Duration::from_secs(seconds));
+        let second = Duration::from_secs(1);
         for seconds in [2, 4, 8, 16].into_iter().chain([30; 40]) {
             assert_eq!(schedule::<KVTable>(&context, key(), NextReconcile::FAILED), after(seconds));
             assert_eq!(schedule::<KVTable>(&context, key(), NextReconcile::Retry(second)), after(1));

@@ -60,7 +60,9 @@ pub async fn run(
     let identity = identity(settings);
     let ready = Readiness::default();
     let mut serving = {
-        let (address, metrics, ready) = (settings.http, metrics.clone(), ready.clone());
+        let address = settings.http;
+        let metrics = metrics.clone();
+        let ready = ready.clone();
         // Health is served until the process exits.
         let until = CancellationToken::new();
         let served = http::serve(address, metrics, ready, until.clone());
@@ -147,10 +149,15 @@ async fn run_controllers(
     for watched in watched {
         let (sender, receiver) = mpsc::channel(1024);
         senders.push((watched.clone(), sender));
-        let (client, connections, events) = (client.clone(), connections.clone(), events.clone());
-        let (metrics, settings, stop) = (metrics.clone(), settings.clone(), stop.clone());
-        let (cluster_scoped, ready, unsynced) =
-            (cluster_scoped.clone(), ready.clone(), Arc::clone(&unsynced));
+        let client = client.clone();
+        let connections = connections.clone();
+        let events = events.clone();
+        let metrics = metrics.clone();
+        let settings = settings.clone();
+        let stop = stop.clone();
+        let cluster_scoped = cluster_scoped.clone();
+        let ready = ready.clone();
+        let unsynced = Arc::clone(&unsynced);
         scopes.spawn(async move {
             let (caches, watches) = Caches::start(&client, &watched, &cluster_scoped);
             let context = Arc::new(Context {

@@ -6,7 +6,9 @@ pub const MAX_DEPTH: usize = 128;
 /// Whether JSON exceeds [`MAX_DEPTH`]. Does not recurse, so a million brackets cannot overflow the
 /// stack.
 pub fn is_too_deep(json: &[u8]) -> bool {
-    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     json.iter().any(|byte| {
         match byte {
             _ if escaped => escaped = false,

@@ -53,7 +53,8 @@ pub fn quantile(counts: &[u64], quantile: f64) -> Option<Duration> {
     let counts = &counts[..counts.len().min(BUCKETS)];
     let mut remaining = counts.iter().sum::<u64>() as f64 * quantile;
     for (bucket, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
-        let (lower, upper) = (lower_bound_nanos(bucket) as f64, lower_bound_nanos(bucket + 1) as f64);
+        let lower = lower_bound_nanos(bucket) as f64;
+        let upper = lower_bound_nanos(bucket + 1) as f64;
         let count = *count as f64;
         if count >= remaining {
             return Some(Duration::from_nanos((lower + (upper - lower) * remaining / count) as u64));

@@ -343,7 +343,8 @@ mod tests {
         let compares = vec![crate::v1::Compare { key: "a".into(), that: None }];
         let inner = TxnRequest { compares, then: vec![get("b")], ..TxnRequest::default() };
         let copy = CopyRequest { from: "d".into(), to: "e".into(), ..CopyRequest::default() };
-        let (then, otherwise) = (vec![inner.into(), get("c")], vec![copy.into()]);
+        let then = vec![inner.into(), get("c")];
+        let otherwise = vec![copy.into()];
         let txn = OperationKind::from(TxnRequest { then, otherwise, ..TxnRequest::default() });
         assert_eq!(txn.keys(), ["a", "b", "c", "d", "e"]);
         assert_eq!(txn.first_key(), txn.keys().first().copied());

@@ -12,7 +12,8 @@ const SECRET_NAMES: [&str; 6] = ["credential", "key", "pass", "secret", "sig", "
 
 /// The text without the users, passwords and secret parameters of its URLs. JSON stays valid.
 pub fn redact(text: &str) -> Cow<'_, str> {
-    let (mut redacted, mut rest) = (String::new(), text);
+    let mut redacted = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("://") {
         let end = after.find(|c: char| c.is_whitespace() || c == '"' || c == '\\').unwrap_or(after.len());
         let (mut url, after) = after.split_at(end);

@@ -19,7 +19,8 @@ pub fn table_summary(table: &TableRestore) -> String {
     let backup = table.source.as_ref().map(|source| source.backup.as_str()).unwrap_or_default();
     let changes = if table.last_increment > 0 { " and the changes since" } else { "" };
     let separator = if table.left_out.is_empty() { "" } else { "; " };
-    let (items, time) = (items_text(table.items), format_time(table.time_ms));
+    let items = items_text(table.items);
+    let time = format_time(table.time_ms);
     format!("{items} as of {time}, from backup {backup}{changes}{separator}{}", table.left_out)
 }
 

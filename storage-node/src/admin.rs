@@ -61,9 +61,12 @@ impl ClusterAdmin {
         scrubber: Arc<Scrubber>,
         planner: &Arc<Planner>,
     ) -> Self {
-        let (meta, backups) = (|| Arc::clone(meta), || Arc::clone(backups));
-        let (node, meta_client) = (node_calls.node, || Arc::clone(&node_calls.meta_client));
-        let (node_calls, replacements) = (Arc::clone(node_calls), Replacements::default());
+        let meta = || Arc::clone(meta);
+        let backups = || Arc::clone(backups);
+        let node = node_calls.node;
+        let meta_client = || Arc::clone(&node_calls.meta_client);
+        let node_calls = Arc::clone(node_calls);
+        let replacements = Replacements::default();
         Self {
             meta_client: meta_client(),
             cluster: cluster::Cluster {

@@ -147,7 +147,8 @@ fn key_to_partition() {
     }
     let mut map = MapCache::default();
     apply_changes(&mut map, &state.changes_since(Revision(0))).expect("the changes are valid");
-    let (name, keys) = (TableName::parse("t").expect("the name is valid"), keys());
+    let name = TableName::parse("t").expect("the name is valid");
+    let keys = keys();
     each(|at| {
         let table = map.table(&name).expect("the table exists");
         black_box(map.route(table, &keys[at]).expect("each key has a partition"));
@@ -299,14 +300,17 @@ fn item_bytes() {
 }
 
 fn item_read() {
-    let (engine, owned, keys) = (filled(), owned(), keys());
+    let engine = filled();
+    let owned = owned();
+    let keys = keys();
     each(|at| {
         black_box(read_key(&*engine, &owned, &keys[at], 1, 1).expect("reads from memory succeed"));
     });
 }
 
 fn item_scanned() {
-    let (engine, owned) = (filled(), owned());
+    let engine = filled();
+    let owned = owned();
     let request = ScanPageRequest { limit: OPERATIONS, max_bytes: 1 << 20, ..ScanPageRequest::default() };
     let clocks = Clocks { partition_ms: 1, leader_ms: 1 };
     let scan =
@@ -333,7 +337,8 @@ fn json_filter() {
 
 fn index_values() {
     let index = |path: &str| {
-        let (name, path) = ("i".to_owned(), path.to_owned());
+        let name = "i".to_owned();
+        let path = path.to_owned();
         Definition::parse(&IndexSettings { name, path, ..IndexSettings::default() })
             .expect("the index is valid")
     };

@@ -267,8 +267,10 @@ impl Read {
             ));
         }
         let prefix = bytes(self.prefix);
-        let (mut writer, mut lines) = (FileFormat::Jsonl.writer(0), Vec::new());
-        let (mut collections, mut first_collection) = (0_u64, None);
+        let mut writer = FileFormat::Jsonl.writer(0);
+        let mut lines = Vec::new();
+        let mut collections = 0_u64;
+        let mut first_collection = None;
         for file in &found.files {
             let reader = DataFileReader::open(catalog.store(), file).await?;
             for bucket in reader.buckets() {
@@ -466,7 +468,8 @@ async fn verify(admin: &Admin, source: BackupSource, out: &mut Output) -> anyhow
             break;
         }
     }
-    let (backup, files) = (request.source.unwrap_or_default().backup, request.after_files);
+    let backup = request.source.unwrap_or_default().backup;
+    let files = request.after_files;
     out.show(
         || match damages.len() {
             0 => format!("{backup} is intact: {files} files"),

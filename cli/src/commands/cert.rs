@@ -190,7 +190,8 @@ mod tests {
     #[test]
     fn certificates_are_valid_only_for_their_names_and_authority() {
         let folder = tempfile::tempdir().unwrap();
-        let (authorities, out) = (folder.path().join("authorities"), folder.path().join("node"));
+        let authorities = folder.path().join("authorities");
+        let out = folder.path().join("node");
         create_authorities(&authorities).unwrap();
         create_node_certificates(&authorities, vec!["db.test".into(), "10.0.0.1".into()], &out).unwrap();
         let is_accepted = |authority: &str, kind: &str, name: &str| {
@@ -205,9 +206,11 @@ mod tests {
     #[test]
     fn the_certificate_of_a_user_is_accepted_only_from_a_client() {
         let folder = tempfile::tempdir().unwrap();
-        let (authorities, out) = (folder.path().join("authorities"), folder.path().join("ann"));
+        let authorities = folder.path().join("authorities");
+        let out = folder.path().join("ann");
         create_authorities(&authorities).unwrap();
-        let (name, user) = ("Ann.test".to_owned(), out.clone());
+        let name = "Ann.test".to_owned();
+        let user = out.clone();
         CertCommand::User(User { folder: authorities.clone(), name, out: user, renew: false }).run().unwrap();
         assert!(!is_accepted(&out.join("ca.crt"), &out.join("tls.crt"), "ann.test"));
         let is_signed_by = |kind: &str| {
@@ -225,7 +228,8 @@ mod tests {
     #[test]
     fn keys_are_private_and_replaced_only_on_request() {
         let folder = tempfile::tempdir().unwrap();
-        let (authorities, out) = (folder.path().join("authorities"), folder.path().join("node"));
+        let authorities = folder.path().join("authorities");
+        let out = folder.path().join("node");
         create_authorities(&authorities).unwrap();
         assert!(create_authorities(&authorities).is_err());
         let create = |renew| {

@@ -190,7 +190,8 @@ impl ClusterCommand {
                 out.show(
                     || partition_columns(&partitions, &nodes).to_string(),
                     || {
-                        let (names, total) = (views::NodeNames::new(&nodes), partitions.len());
+                        let names = views::NodeNames::new(&nodes);
+                        let total = partitions.len();
                         let partitions =
                             partitions.iter().map(|status| views::partition_view(status, &names));
                         views::Partitions { partitions: partitions.collect(), total, matching: total }
@@ -242,7 +243,8 @@ async fn first_member<A, E>(
 }
 
 fn show_membership(cluster: &[u8], node: &[u8], already: bool, out: &mut Output) -> std::io::Result<()> {
-    let (cluster, node) = (id(cluster), id(node));
+    let cluster = id(cluster);
+    let node = id(node);
     out.show(
         || {
             let result = if already { "was already a member" } else { "is now a member" };

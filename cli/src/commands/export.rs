@@ -105,7 +105,8 @@ impl Export {
             (false, true) => Target::reopen(&self.file, &from_beginning)?,
         };
         let interrupt = Interrupt::listen()?;
-        let (started, before) = (Instant::now(), at.items);
+        let started = Instant::now();
+        let before = at.items;
         let mut copy = Exporter::begin(target, at, Progress::new(self.progress));
         let is_complete = match copy.run(tables, interrupt).await {
             Ok(is_complete) => is_complete,
@@ -122,9 +123,11 @@ impl Export {
         if copy.done().items == 0 {
             hint_at_pattern(&prefix);
         }
-        let (done, seconds) = (copy.done(), started.elapsed().as_secs_f64());
+        let done = copy.done();
+        let seconds = started.elapsed().as_secs_f64();
         let rate = show_count(((done.items - before) as f64 / seconds.max(0.001)) as u64);
-        let (items, size) = (show_count(done.items), show_bytes(done.bytes));
+        let items = show_count(done.items);
+        let size = show_bytes(done.bytes);
         note(format_args!("{items} exported, {size} in {seconds:.1} s ({rate}/s)"));
         if out.is_json() && !to_output {
             out.json(&json!({"exported": done.items, "bytes": done.bytes, "seconds": seconds}))?;

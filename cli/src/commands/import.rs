@@ -215,7 +215,8 @@ impl Import {
                 false => known.save_checkpoint(&tracker),
             }
         }
-        let (counts, left_out) = (tracker.counts(), tracker.left_out());
+        let counts = tracker.counts();
+        let left_out = tracker.left_out();
         report::print_left_out(&left_out);
         if tracker.is_complete() {
             report::print_success(counts, started.elapsed());
@@ -275,7 +276,8 @@ async fn monitor(
     let mut progress = Progress::new(show);
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut interrupted, mut saved) = (false, Instant::now());
+    let mut interrupted = false;
+    let mut saved = Instant::now();
     loop {
         tokio::select! {
             ended = tasks.join_next() => match ended {
@@ -287,7 +289,9 @@ async fn monitor(
                 stop.send_replace(true);
             }
             _ = ticks.tick() => {
-                let (now, counts, to) = (Instant::now(), tracker.counts(), tracker.resume_position());
+                let now = Instant::now();
+                let counts = tracker.counts();
+                let to = tracker.resume_position();
                 let fraction = end.map(|end| (to.offset as f64 / end.max(1) as f64).min(1.0));
                 progress.show(now, WorkDone { items: counts.acknowledged(), bytes: counts.bytes, fraction });
                 if let Some(known) = &mut file && now.duration_since(saved) >= CHECKPOINT_INTERVAL {

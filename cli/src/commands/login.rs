@@ -64,7 +64,8 @@ impl Login {
         let canonical =
             |file: PathBuf| file.canonicalize().with_context(|| format!("cannot read {}", file.display()));
         let ca = self.ca.map(canonical).transpose()?;
-        let (cert, key) = (self.cert.map(canonical).transpose()?, self.key.map(canonical).transpose()?);
+        let cert = self.cert.map(canonical).transpose()?;
+        let key = self.key.map(canonical).transpose()?;
         if ca.is_none()
             && let Some(remote) = self.nodes.iter().find(|node| !is_on_this_machine(node))
         {

@@ -143,7 +143,8 @@ impl Compact {
             if response.position.is_empty() {
                 break response;
             }
-            let (bytes, total) = (response.compacted_bytes, response.total_bytes.max(1));
+            let bytes = response.compacted_bytes;
+            let total = response.total_bytes.max(1);
             let fraction = Some(bytes as f64 / total as f64);
             progress.show(Instant::now(), WorkDone { items: 0, bytes, fraction });
             request.position = response.position;
@@ -236,7 +237,8 @@ fn table_without_room(map: &MapResponse, node: &NodeEntry, others: usize) -> Opt
     };
     let tables = map.tables.iter().filter(|table| table.replicas as usize > others);
     let TableEntry { name, replicas, .. } = tables.filter(is_held).max_by_key(|table| table.replicas)?;
-    let (replicas, others) = (counted(*replicas, "replica"), counted(others, "other node"));
+    let replicas = counted(*replicas, "replica");
+    let others = counted(others, "other node");
     Some(format!("table {name} has {replicas}, but only {others} can hold them"))
 }
 
@@ -250,7 +252,8 @@ fn left_on_node(answer: &NodeResponse) -> String {
 
 fn show_node(answer: &NodeResponse, out: &mut Output) -> std::io::Result<()> {
     let entry = answer.node.clone().unwrap_or_default();
-    let (name, state) = (&entry.name, state_name(&entry));
+    let name = &entry.name;
+    let state = state_name(&entry);
     out.show(
         || format!("{name} is {state}: {}", left_on_node(answer)),
         || views::DrainProgress::from(answer.clone()),

@@ -90,8 +90,11 @@ pub struct Query {
 
 impl Query {
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
-        let (keys_only, explain, index) = (self.keys_only, self.explain, self.index.clone());
-        let (table, count) = (global.open_table().await?, self.count);
+        let keys_only = self.keys_only;
+        let explain = self.explain;
+        let index = self.index.clone();
+        let table = global.open_table().await?;
+        let count = self.count;
         let options = self.options()?;
         if count {
             let (count, plan) = table.query_count(&index, &options).await?;
@@ -102,7 +105,8 @@ impl Query {
             return Ok(Exit::Done);
         }
         let mut query = table.query(&index, &options);
-        let (mut cursor, mut whole) = (Bytes::new(), QueryPlan::default());
+        let mut cursor = Bytes::new();
+        let mut whole = QueryPlan::default();
         while let Some(page) = query.next_page().await {
             let page = page?;
             if let Some(plan) = query.plan().filter(|_| explain) {

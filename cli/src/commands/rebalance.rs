@@ -153,7 +153,8 @@ fn progress(status: &MoveStatus, stages: &HashMap<u64, MoveStage>, total: usize)
     let stage = status.stage().as_str_name().to_ascii_lowercase().replace('_', " ");
     let detail = match &status.snapshot_transfer {
         Some(copy) => {
-            let (sent, bytes) = (show_bytes(copy.sent_bytes), show_bytes(copy.bytes));
+            let sent = show_bytes(copy.sent_bytes);
+            let bytes = show_bytes(copy.bytes);
             let left = if copy.left_ms > 0 {
                 format!(", {} left", show_ms(copy.left_ms.next_multiple_of(1000)))
             } else {

@@ -69,9 +69,11 @@ pub struct Scan {
 
 impl Scan {
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
-        let (keys_only, by_path) = (self.keys_only, !self.paths.is_empty());
+        let keys_only = self.keys_only;
+        let by_path = !self.paths.is_empty();
         let options = self.options()?;
-        let (prefix, mut found) = (options.prefix.clone(), false);
+        let prefix = options.prefix.clone();
+        let mut found = false;
         let mut scan = global.open_table().await?.scan(options);
         let mut cursor = Bytes::new();
         while let Some(page) = scan.next_page().await {

@@ -179,7 +179,8 @@ impl UserCommand {
                 if !exists(&admin, &name).await? {
                     return Ok(Exit::NotMet);
                 }
-                let (grants, identities) = (Some(rights.grants()), identities(certificate));
+                let grants = Some(rights.grants());
+                let identities = identities(certificate);
                 let request =
                     PutUserRequest { name, grants, max_rate, identities, ..PutUserRequest::default() };
                 admin.put_user(request).await?;

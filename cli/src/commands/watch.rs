@@ -92,7 +92,8 @@ struct EventJson<'a> {
 impl Watch {
     /// Watches until the limit is reached or the command is interrupted.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
-        let (values, limit) = (!self.keys_only, self.limit);
+        let values = !self.keys_only;
+        let limit = self.limit;
         let prefix = self.prefix.clone().map(bytes).unwrap_or_default();
         let mut watch = global.open_table().await?.watch(self.options()?);
         let mut token = Bytes::new();

@@ -95,8 +95,10 @@ impl<R: BufRead> BlockReader<R> {
         let mut head = [0; BLOCK_HEADER_BYTES];
         read_exactly(&mut self.input, &mut head, at)?;
         let mut fields = &head[..];
-        let (kind, length) = (fields.get_u8(), fields.get_u32() as usize);
-        let (before, checksum) = (fields.get_u64(), fields.get_u32());
+        let kind = fields.get_u8();
+        let length = fields.get_u32() as usize;
+        let before = fields.get_u64();
+        let checksum = fields.get_u32();
         if length > MAX_BLOCK_BYTES {
             return Err(invalid(format!("damaged: the length of {length} bytes is over the maximum")));
         }
@@ -243,7 +245,8 @@ fn take_item(block: &mut Bytes) -> Result<FileItem, String> {
     if key.saturating_add(value) > block.len() {
         return Err("an item is truncated".to_owned());
     }
-    let (key, value) = (block.split_to(key), block.split_to(value));
+    let key = block.split_to(key);
+    let value = block.split_to(value);
     if flags & IS_PART == 0 {
         return Ok(FileItem { key, value, content, ttl_ms, expires_at_ms: None, part: None });
     }
@@ -267,7 +270,8 @@ fn encode_part(content: ContentKind, part: &Part) -> Vec<u8> {
 
 fn decode_part(mut value: Bytes) -> Option<(ContentKind, Part)> {
     let content = ContentKind::try_from(i32::from(value.try_get_u8().ok()?)).ok()?;
-    let (number, has_more) = (value.try_get_u64().ok()?, value.try_get_u8().ok()? != 0);
+    let number = value.try_get_u64().ok()?;
+    let has_more = value.try_get_u8().ok()? != 0;
     let mut elements = Vec::new();
     while !value.is_empty() {
         let mut element = Vec::new();
@@ -311,7 +315,8 @@ mod tests {
     }
 
     fn file() -> Vec<u8> {
-        let (mut writer, mut out) = (BlockWriter::after(0), Vec::new());
+        let mut writer = BlockWriter::after(0);
+        let mut out = Vec::new();
         writer.begin(&mut out);
         items().iter().for_each(|item| writer.write(item, &mut out));
         writer.finish(&mut out);
@@ -326,7 +331,8 @@ mod tests {
 
     #[test]
     fn the_layout_is_stable() {
-        let (mut writer, mut out) = (BlockWriter::after(0), Vec::new());
+        let mut writer = BlockWriter::after(0);
+        let mut out = Vec::new();
         writer.begin(&mut out);
         writer.write(
             &FileItem { key: "k".into(), value: "v".into(), ttl_ms: Some(5), ..FileItem::default() },
@@ -397,7 +403,8 @@ mod tests {
             part: Some(Part { number, has_more, elements: Vec::new() }),
             ..FileItem::default()
         };
-        let (mut writer, mut out) = (BlockWriter::after(0), Vec::new());
+        let mut writer = BlockWriter::after(0);
+        let mut out = Vec::new();
         writer.begin(&mut out);
         [part(0, true), part(1, false), part(0, false)].iter().for_each(|item| writer.write(item, &mut out));
         writer.finish(&mut out);

@@ -196,7 +196,8 @@ fn parse(text: &[u8]) -> Result<FileItem, String> {
     let line: InputLine<'_> = serde_json::from_slice(text).map_err(|error| describe_error(&error))?;
     let ttl_ms = line.ttl.map(|ttl| ttl.milliseconds()).transpose()?;
     let key = json::read_key(line.key, line.key64)?;
-    let (content, encoding) = (line.content.as_deref(), line.encoding);
+    let content = line.content.as_deref();
+    let encoding = line.encoding;
     let item = match (line.value, line.elements) {
         (Some(value), None) if line.part == 0 && !line.more => {
             let (value, implied) = json::read_value(value, encoding)?;

@@ -60,7 +60,8 @@ fn any_part() -> impl Strategy<Value = FileItem> {
 }
 
 fn written(format: FileFormat, items: &[FileItem], pauses: usize) -> Vec<u8> {
-    let (mut writer, mut out) = (format.writer(0), Vec::new());
+    let mut writer = format.writer(0);
+    let mut out = Vec::new();
     writer.begin(&mut out);
     for (at, item) in items.iter().enumerate() {
         writer.write(item, &mut out);

@@ -265,7 +265,8 @@ where
     F: Fn(Attempt) -> Fut,
     Fut: Future<Output = Result<Response<A>, Status>>,
 {
-    let (timeout, address) = (attempt.timeout, Address::clone(&attempt.address));
+    let timeout = attempt.timeout;
+    let address = Address::clone(&attempt.address);
     match tokio::time::timeout(timeout, send(attempt)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(AttemptFailure::of(&status)),

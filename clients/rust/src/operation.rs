@@ -234,7 +234,8 @@ impl Operation {
     /// Converts to the protocol message. In a batch or a transaction, `table` and `retry` belong to
     /// the outer request and are left out here.
     pub(crate) fn to_wire(&self, table: &str, retry: Option<Retry>) -> v1::Operation {
-        let (table, key) = (table.to_owned(), self.key().clone());
+        let table = table.to_owned();
+        let key = self.key().clone();
         match self {
             Self::Get { options, .. } => get_request(table, key, options).into(),
             Self::Exists { .. } => v1::ExistsRequest { table, key, ..Default::default() }.into(),

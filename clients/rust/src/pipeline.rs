@@ -62,8 +62,10 @@ struct SentAttempt {
 impl Client {
     /// A pipeline of operations on a table, for high throughput: see [`Pipeline`].
     pub fn pipeline(&self, table: &str) -> Pipeline {
-        let (client, options) = (self.clone(), &self.shared().options);
-        let (deadline, bound) = (self.deadline(), options.max_in_flight.clamp(1, Semaphore::MAX_PERMITS));
+        let client = self.clone();
+        let options = &self.shared().options;
+        let deadline = self.deadline();
+        let bound = options.max_in_flight.clamp(1, Semaphore::MAX_PERMITS);
         let permits = Arc::new(Semaphore::new(bound));
         let shared = Shared { client, table: table.into(), deadline, permits, streams: Mutex::default() };
         Pipeline { shared: Arc::new(shared) }

@@ -132,7 +132,9 @@ mod tests {
     #[test]
     fn the_oldest_write_in_flight_is_the_lowest_unacknowledged() {
         let sequences = Sequences::new_client();
-        let (first, second, third) = (sequences.begin(1), sequences.begin(1), sequences.begin(1));
+        let first = sequences.begin(1);
+        let second = sequences.begin(1);
+        let third = sequences.begin(1);
         drop(second);
         let retry = third.retry(2, Duration::from_millis(40));
         assert_eq!((retry.sequence, retry.lowest_unacknowledged), (3, 1));

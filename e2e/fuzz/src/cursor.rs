@@ -11,9 +11,11 @@ type Input<'a> = (u32, bool, &'a [u8], &'a [u8], &'a [u8], [u64; 4]);
 
 pub fn run(input: Input<'_>) {
     let (table, reverse, start, key, input_cursor, revisions) = input;
-    let (cluster, table) = (ClusterId::default(), TableId(table));
+    let cluster = ClusterId::default();
+    let table = TableId(table);
     let other = TableId(table.0.wrapping_add(1));
-    let (key, input_cursor) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(input_cursor));
+    let key = Bytes::copy_from_slice(key);
+    let input_cursor = Bytes::copy_from_slice(input_cursor);
     // With a valid checksum, which a fuzzer would hardly guess.
     let with_checksum =
         Bytes::from([&crc32c::crc32c(&input_cursor).to_be_bytes(), &input_cursor[..]].concat());

@@ -28,7 +28,8 @@ struct Replica {
 
 pub fn run(bytes: &[u8]) {
     let Ok(append) = AppendRequest::decode(Bytes::copy_from_slice(bytes)) else { return };
-    let (mut uninterrupted, mut restarted) = (Replica::new(), Replica::new());
+    let mut uninterrupted = Replica::new();
+    let mut restarted = Replica::new();
     for (index, entry) in append.entries.into_iter().enumerate() {
         let Ok(entry) = decode_entry(entry) else { break };
         let position = LogPosition::new(1, index as u64 + 1);

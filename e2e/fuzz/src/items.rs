@@ -21,7 +21,8 @@ pub fn run(file: &[u8]) {
     for items in FORMATS.map(|format| read(format, file.to_vec())).into_iter().chain([rdb]) {
         let has_parts = items.iter().any(|item| item.part.is_some());
         for format in FORMATS.into_iter().filter(|format| format.holds_collections() || !has_parts) {
-            let (mut writer, mut out) = (format.writer(0), Vec::new());
+            let mut writer = format.writer(0);
+            let mut out = Vec::new();
             writer.begin(&mut out);
             items.iter().for_each(|item| writer.write(item, &mut out));
             writer.finish(&mut out);

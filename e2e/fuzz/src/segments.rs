@@ -23,7 +23,8 @@ pub fn run(input: (&[u8], Vec<u8>, u32, u8)) {
     }
     let _ = read(input_bytes);
 
-    let (mut file, mut ends) = (Vec::new(), Vec::new());
+    let mut file = Vec::new();
+    let mut ends = Vec::new();
     for (number, length) in (1_u64..).zip(lengths.into_iter().take(MAX_BATCHES)) {
         let payload = EntryPayload::Normal(EntryData(Bytes::from(vec![length; length.into()])));
         let entries = vec![Entry::new(LogId::new_term_index(1, number), payload)];

@@ -65,7 +65,8 @@ pub fn run(input: (&[u8], Vec<u16>, u32, u8)) {
 /// length end near the end of a block, where records are split. A fuzzer would hardly find these
 /// cases.
 fn write(lengths: &[u16]) -> (Vec<u8>, Vec<Record>) {
-    let (mut file, mut records) = (Vec::new(), Vec::new());
+    let mut file = Vec::new();
+    let mut records = Vec::new();
     for (number, length) in lengths.iter().take(MAX_RECORDS).enumerate() {
         let free_bytes = BLOCK_BYTES - file.len() % BLOCK_BYTES;
         let length = match length % 2 {

@@ -69,7 +69,8 @@ async fn main() -> anyhow::Result<ExitCode> {
 fn start_data_types(settings: &Settings) -> anyhow::Result<DataTypes> {
     let user_folder = settings.user_folder.as_deref().context("--data-types needs --user-folder")?;
     let host = settings.endpoint.split(':').next().unwrap_or_default();
-    let (endpoints, redis) = (vec![settings.endpoint.clone()], [format!("{host}:{REDIS_PORT}")]);
+    let endpoints = vec![settings.endpoint.clone()];
+    let redis = [format!("{host}:{REDIS_PORT}")];
     DataTypes::start(endpoints, &redis, user_folder, settings.deadline(), settings.seed)
 }
 

@@ -198,7 +198,8 @@ impl ObjectStore for BackupStore {
     }
 
     fn list(&self, prefix: Option<&ObjectPath>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, prefix) = (self.clone(), prefix.cloned());
+        let store = self.clone();
+        let prefix = prefix.cloned();
         let listed = async move {
             store.receive().await?;
             Ok::<_, Error>(store.objects.list(prefix.as_ref()))

@@ -91,8 +91,8 @@ impl Checks {
                     );
                 }
                 let term = positions.vote.map_or(0, |vote| vote.leader_id().term);
-                let (last, committed) =
-                    (positions.last.as_ref().map(position_of), positions.committed.as_ref().map(position_of));
+                let last = positions.last.as_ref().map(position_of);
+                let committed = positions.committed.as_ref().map(position_of);
                 let promised = self.promises.entry(replica).or_default();
                 ensure!(term >= promised.0, "replica {replica} on {} has forgotten its vote", site.name);
                 let last = last.unwrap_or_default();

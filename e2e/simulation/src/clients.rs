@@ -130,7 +130,9 @@ impl Clients {
         // With a short deadline, more writes have an unknown outcome.
         let deadline =
             Duration::from_millis(if bug == Some(ClientBug::RepeatsUnknownWrites) { 250 } else { 4_000 });
-        let (table, keys, seed) = (HISTORY_TABLE.to_owned(), KEYS, self.seed);
+        let table = HISTORY_TABLE.to_owned();
+        let keys = KEYS;
+        let seed = self.seed;
         let writing = Load { table, keys, writers: 4, readers: 0, deadline, seed, bug };
         let reading = Load { writers: 0, readers: 2, seed: seed.wrapping_add(100), ..writing.clone() };
         // Writes each key about once, so that no later write hides a change that a backup lacks.

@@ -279,9 +279,11 @@ pub fn add_damage(
             // Another node falls behind. Then only the damaged one can reach it, until that relays the
             // others. The end of another fault would connect it again.
             plan.clear();
-            let (behind, from) = ((node + random.random_range(1..nodes)) % nodes, any_time / 10);
+            let behind = (node + random.random_range(1..nodes)) % nodes;
+            let from = any_time / 10;
             // Until then the log is purged several times.
-            let (damaged_at, to) = (within, within + Duration::from_secs(2));
+            let damaged_at = within;
+            let to = within + Duration::from_secs(2);
             let others = (0..nodes).filter(|other| ![node, behind].contains(other));
             let cuts =
                 others.map(|other| ScheduledFault { from: damaged_at, to, fault: Fault::Cut(behind, other) });
@@ -291,8 +293,8 @@ pub fn add_damage(
         (None, 2 | 3) => vec![at(any_time, node, DiskDamage::Log)],
         (None, 4 | 5) => {
             // The third replica must have caught up.
-            let (from, other) =
-                (within + Duration::from_secs(5), (node + random.random_range(1..nodes)) % nodes);
+            let from = within + Duration::from_secs(5);
+            let other = (node + random.random_range(1..nodes)) % nodes;
             [node, other].map(|node| at(from, node, DiskDamage::random_of_state(random))).into()
         }
         (None, _) => {

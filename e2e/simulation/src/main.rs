@@ -52,7 +52,8 @@ fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if let Some(filter) = &arguments.log {
         tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stderr).init();
     }
-    let (seed, started) = (arguments.seed, Instant::now());
+    let seed = arguments.seed;
+    let started = Instant::now();
     let has_restores = arguments.restores || arguments.bug.is_some_and(Bug::needs_restores);
     let simulate = if has_restores { simulation::run_restores } else { simulation::run };
     let Outcome { error: wrong, lines, checksum: sum } = simulate(seed, arguments.bug)?;

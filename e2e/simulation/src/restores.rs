@@ -170,7 +170,8 @@ impl Scenario {
         let table = self.client.table(name).with_deadline(TIMEOUT);
         for _ in 0..self.random.random_range(1..8) {
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..300))).await;
-            let (key, began_ms) = (format!("key-{}", self.random.random_range(0..KEYS)), now_ms());
+            let key = format!("key-{}", self.random.random_range(0..KEYS));
+            let began_ms = now_ms();
             let value = self.random.random_ratio(4, 5).then(|| began_ms.to_string());
             match value.clone() {
                 Some(value) => table.put(key.clone(), value, PutOptions::default()).await.map(drop)?,

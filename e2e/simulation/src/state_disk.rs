@@ -106,7 +106,8 @@ impl StateDisk {
 
     /// The keys and values in a range.
     pub fn contents(&self, range: &KeyRange) -> StateResult<Vec<(Bytes, Bytes)>> {
-        let (mut iterator, mut contents) = (self.memory.iterate(range, false)?, Vec::new());
+        let mut iterator = self.memory.iterate(range, false)?;
+        let mut contents = Vec::new();
         while let Some((key, value)) = iterator.current() {
             contents.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             iterator.advance()?;

@@ -98,7 +98,8 @@ pub fn run_hot_table(seed: u64, folder: &Path, trace: &Rc<Trace>) -> anyhow::Res
         clients.run_hot_table().await?;
         Ok(())
     });
-    let (trace, checks) = (Rc::clone(trace), Checks::default());
+    let trace = Rc::clone(trace);
+    let checks = Checks::default();
     let mut world = World { sim, sites, backup_store: None, trace, checks, steps: 0 };
     while !world.step()? {}
     world.settle()

@@ -69,7 +69,8 @@ impl Certificates {
     pub async fn issue(&mut self, issuer: usize, trusted: &[usize]) -> anyhow::Result<()> {
         self.issued += 1;
         let new = self.folder.path().join(format!("issued-{}", self.issued));
-        let (folder, out) = (self.authority(issuer).display().to_string(), new.display().to_string());
+        let folder = self.authority(issuer).display().to_string();
+        let out = new.display().to_string();
         let arguments = ["cert", "node", &folder, "127.0.0.1", "::1", "localhost", "--out", &out];
         run("trilith", &arguments, &[]).await?.exited_with(0)?;
         for kind in ["clients", "peers"] {
@@ -93,7 +94,8 @@ impl Certificates {
     /// folder.
     pub async fn create_user_certificate(&self, name: &str) -> anyhow::Result<PathBuf> {
         let out = self.folder.path().join("user");
-        let (folder, path) = (self.authority(0).display().to_string(), out.display().to_string());
+        let folder = self.authority(0).display().to_string();
+        let path = out.display().to_string();
         run("trilith", &["cert", "user", &folder, name, "--out", &path], &[]).await?.exited_with(0)?;
         Ok(out)
     }

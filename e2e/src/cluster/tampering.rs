@@ -42,9 +42,11 @@ impl fmt::Display for DiskFault {
 
 /// Compiles the library that nodes are started with to inject faults.
 pub(super) fn library(folder: &Path) -> anyhow::Result<PathBuf> {
-    let (source, library) = (folder.join("tampering.c"), folder.join("tampering.so"));
+    let source = folder.join("tampering.c");
+    let library = folder.join("tampering.so");
     fs::write(&source, SOURCE)?;
-    let (from, to) = (source.display().to_string(), library.display().to_string());
+    let from = source.display().to_string();
+    let to = library.display().to_string();
     run_blocking("cc", &["-O2", "-shared", "-fPIC", "-o", &to, &from, "-ldl"])
         .context("fault injection needs a C compiler")?;
     Ok(library)
@@ -85,7 +87,8 @@ impl FaultInjection {
 
     /// The prefix of a command line that runs a program with these faults.
     pub(super) fn prefix(&self) -> [String; 3] {
-        let (library, file) = (self.library.display(), self.file.display());
+        let library = self.library.display();
+        let file = self.file.display();
         ["env".to_owned(), format!("LD_PRELOAD={library}"), format!("TAMPERING_FILE={file}")]
     }
 }

@@ -150,7 +150,8 @@ pub(super) fn check(key: &str, history: &KeyHistory) -> Vec<Violation> {
     }
     let lost =
         observations.iter().filter(|observation| observation.version.is_none()).filter_map(|observation| {
-            let (began, ended) = (observation.began, observation.ended);
+            let began = observation.began;
+            let ended = observation.ended;
             let never = !acknowledged.any_between(0, began);
             let deleted =
                 deletes.iter().any(|delete| contradiction(delete, (began, ended), &acknowledged).is_none());
@@ -243,7 +244,8 @@ fn check_monotonic(attempts: &[Attempt], observations: &[Observation]) -> Option
     });
     late.or_else(|| {
         observations.iter().find_map(|observation| {
-            let (version, began) = (observation.version?, observation.began);
+            let version = observation.version?;
+            let began = observation.began;
             let least = known.before(began).filter(|least| version < *least)?;
             Some(format!(
                 "stale read: version {version} was read after {began}, but {least} or later was expected"
@@ -334,7 +336,8 @@ mod tests {
 
     #[test]
     fn successive_reads_never_go_back() {
-        let (a, b) = (Some(("a", 1)), Some(("b", 2)));
+        let a = Some(("a", 1));
+        let b = Some(("b", 2));
         let at_once = [put("a", 10, 50, done(1)), put("b", 10, 90, done(2))];
         assert!(!are_violations(&at_once, &[saw(20, 22, a), saw(24, 26, b), saw(28, 30, b)]));
         assert!(

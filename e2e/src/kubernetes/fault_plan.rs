@@ -172,7 +172,8 @@ mod tests {
     #[test]
     fn a_round_takes_away_at_most_one_node_and_restores_its_machine() {
         for round in FaultPlan::new(7).take(300) {
-            let (mut losses, mut unavailable) = (0, None);
+            let mut losses = 0;
+            let mut unavailable = None;
             for (_, fault) in &round {
                 match fault {
                     Fault::PodKilled(_) | Fault::ClaimLost(_) => losses += 1,

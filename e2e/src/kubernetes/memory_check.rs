@@ -85,7 +85,9 @@ impl MemoryCheck {
     }
 
     fn check(&self, max_growth_percent: u64) -> anyhow::Result<String> {
-        let (peak, trends, limit_bytes) = (self.peak_bytes(), self.trends(), MEMORY_LIMIT_MIB * MIB);
+        let peak = self.peak_bytes();
+        let trends = self.trends();
+        let limit_bytes = MEMORY_LIMIT_MIB * MIB;
         ensure!(peak > 0, "there are no samples");
         let usage = format!("{} of {MEMORY_LIMIT_MIB} MiB", peak / MIB);
         ensure!(peak * 100 <= limit_bytes * MAX_RESIDENT_PERCENT, "a node used {usage}");
@@ -109,7 +111,8 @@ impl MemoryCheck {
             self.peak_bytes() / MIB
         )];
         for Trend { series, samples, first_bytes, last_bytes } in self.trends() {
-            let (first, last) = (first_bytes / MIB, last_bytes / MIB);
+            let first = first_bytes / MIB;
+            let last = last_bytes / MIB;
             lines.push(format!("  {first:4} MiB first, {last:4} MiB last, {samples:4} samples: {series}"));
         }
         lines.join("\n")
@@ -144,7 +147,8 @@ impl MemoryCheck {
         }
         let trend = |(series, bytes): (String, Vec<u64>)| {
             let third = Some(bytes.len() / 3).filter(|third| *third >= MIN_SAMPLES)?;
-            let (first, last) = (bytes.iter().take(third).min()?, bytes.iter().rev().take(third).min()?);
+            let first = bytes.iter().take(third).min()?;
+            let last = bytes.iter().rev().take(third).min()?;
             Some(Trend { series, samples: bytes.len(), first_bytes: *first, last_bytes: *last })
         };
         all.into_iter().filter_map(trend).collect()
@@ -167,8 +171,10 @@ mod tests {
         let mut check = MemoryCheck::default();
         for seconds in (0..3_600).step_by(10) {
             let uptime_seconds = seconds % 600;
-            let ((replicas, other), cache_bytes) = (node(seconds, uptime_seconds), uptime_seconds / 3 * MIB);
-            let (name, resident_bytes) = ("node".to_owned(), other * MIB + cache_bytes);
+            let (replicas, other) = node(seconds, uptime_seconds);
+            let cache_bytes = uptime_seconds / 3 * MIB;
+            let name = "node".to_owned();
+            let resident_bytes = other * MIB + cache_bytes;
             check.add(seconds, NodeMemory { name, uptime_seconds, replicas, resident_bytes, cache_bytes });
         }
         check.verdict().map_err(|error| error.to_string())

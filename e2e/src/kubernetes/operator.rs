@@ -74,7 +74,8 @@ impl Kubernetes {
     /// The memory of the operator's pod, as its kubelet reports it.
     pub async fn operator_memory(&self) -> anyhow::Result<u64> {
         let pod = self.operator_pod().await?;
-        let (name, machine) = (pod.name_any(), pods::machine(&pod)?);
+        let name = pod.name_any();
+        let machine = pods::machine(&pod)?;
         let path = format!("/api/v1/nodes/{machine}/proxy/stats/summary");
         let requested = Timestamp::now();
         until_every("the kubelet reports the operator's memory", POLL_INTERVAL * 5, async || {

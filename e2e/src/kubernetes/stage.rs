@@ -237,7 +237,8 @@ impl Stage {
         self.ensure_operator().await?;
         self.declare(cluster).await?;
         self.declare(table).await?;
-        let (cluster, table) = (cluster.name_any(), table.name_any());
+        let cluster = cluster.name_any();
+        let table = table.name_any();
         let checker = self.start_checker(&cluster, &table).await?;
         self.await_ready(&cluster, &table).await?;
         self.await_settled(&cluster).await?;
@@ -465,10 +466,8 @@ impl Stage {
     pub async fn await_empty(&self) -> anyhow::Result<()> {
         let all = ListParams::default();
         until_every(&format!("{} is empty", self.namespace), POLL_INTERVAL, async || {
-            let (clusters, tables) = (
-                self.api::<KVCluster>().list(&all).await?.items,
-                self.api::<KVTable>().list(&all).await?.items,
-            );
+            let clusters = self.api::<KVCluster>().list(&all).await?.items;
+            let tables = self.api::<KVTable>().list(&all).await?.items;
             let mut left: Vec<String> =
                 self.api::<Pod>().list(&all).await?.iter().map(|pod| pod.name_any()).collect();
             left.extend(

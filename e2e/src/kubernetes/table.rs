@@ -64,7 +64,8 @@ impl fmt::Display for ResultTable {
         for row in &self.rows {
             let measurements: Vec<String> =
                 row.measurements.iter().map(|(name, value)| format!("{name} {value}")).collect();
-            let (seconds, word) = (row.duration.as_secs_f64(), row.outcome.word());
+            let seconds = row.duration.as_secs_f64();
+            let word = row.outcome.word();
             writeln!(
                 f,
                 "| {:width$} | {seconds:7.1} | {word:8} | {} |",

@@ -71,7 +71,8 @@ impl Comparison {
             anyhow::ensure!(done == Reply::Simple("OK".to_owned()), "FLUSHDB: {done}");
         }
         for _ in 0..Generator::CONNECTIONS {
-            let (redis, ours) = (open(self.redis).await?, open(self.trilith).await?);
+            let redis = open(self.redis).await?;
+            let ours = open(self.trilith).await?;
             self.connections.push(ConnectionPair { redis, ours, queued: None });
         }
         Ok(())
@@ -94,8 +95,8 @@ impl Comparison {
         let commands =
             || pipeline.commands.iter().map(|command| format_command(&command.words)).collect::<Vec<_>>();
         let context = |server: &str| format!("{server}, seed {seed}, step {played}, {:#?}", commands());
-        let (redis, ours) =
-            (redis.with_context(|| context("Redis"))?, ours.with_context(|| context("ours"))?);
+        let redis = redis.with_context(|| context("Redis"))?;
+        let ours = ours.with_context(|| context("ours"))?;
         for ((command, redis), ours) in pipeline.commands.iter().zip(redis).zip(ours) {
             if last.len() == SHOWN_COMMANDS {
                 last.pop_front();
@@ -104,7 +105,8 @@ impl Comparison {
             if !player.replies_match(command, &redis, &ours)? {
                 let last = last.iter().map(String::as_str).collect::<Vec<_>>().join("\n");
                 let kind = kind(command, &redis, &ours);
-                let (redis, ours) = (format_bytes(&redis), format_bytes(&ours));
+                let redis = format_bytes(&redis);
+                let ours = format_bytes(&ours);
                 let description = format!(
                     "different replies: seed {seed}, step {played}\n{last}\n\nRedis: {redis}\nours:  {ours}"
                 );

@@ -188,7 +188,8 @@ impl Generator {
     /// that is created and deleted again aborts the transaction.
     fn watched(&mut self, connection: usize) -> Vec<Pipeline> {
         let other = CONNECTIONS - 1 - connection;
-        let (key, second) = (self.key(), self.key());
+        let key = self.key();
+        let second = self.key();
         let mut watch = Vec::new();
         let present = self.random.random_bool(0.7);
         if present {

@@ -63,11 +63,13 @@ pub async fn check_same_contents(
     let mut ours = Connection::open_database(trilith, database).await?;
     let all = keys(&mut redis, "*").await?;
     for pattern in PATTERNS {
-        let (expected, actual) = (keys(&mut redis, pattern).await?, keys(&mut ours, pattern).await?);
+        let expected = keys(&mut redis, pattern).await?;
+        let actual = keys(&mut ours, pattern).await?;
         ensure!(expected == actual, "KEYS {pattern:?}: {}", difference(&expected, &actual));
         for options in [&["COUNT", "3"][..], &["TYPE", "hash", "COUNT", "1000"], &["TYPE", "STRING"]] {
             let line = [&["MATCH", pattern], options].concat();
-            let (expected, actual) = (scan(&mut redis, &line).await?, scan(&mut ours, &line).await?);
+            let expected = scan(&mut redis, &line).await?;
+            let actual = scan(&mut ours, &line).await?;
             ensure!(expected == actual, "SCAN 0 {line:?}: {}", difference(&expected, &actual));
         }
     }
@@ -95,7 +97,8 @@ pub async fn check_same_contents(
         }
         let time = [b"PEXPIRETIME".to_vec(), key.clone()];
         let (expected, actual) = tokio::join!(redis.command_bytes(&time), ours.command_bytes(&time));
-        let (expected, actual) = (expected?.integer()?, actual?.integer()?);
+        let expected = expected?.integer()?;
+        let actual = actual?.integer()?;
         ensure!(
             expected == actual
                 || (expected > 0 && actual > 0 && expected.abs_diff(actual) <= TOLERANCE_MILLISECONDS),
@@ -111,14 +114,17 @@ pub async fn check_same_contents(
 pub async fn check_scan_guarantee(server: SocketAddr) -> anyhow::Result<()> {
     const STABLE_KEYS: usize = 500;
     const DELETED_KEYS: usize = 500;
-    let (mut scans, mut writes) = (Connection::open(server).await?, Connection::open(server).await?);
+    let mut scans = Connection::open(server).await?;
+    let mut writes = Connection::open(server).await?;
     writes.command(&["FLUSHDB"]).await?;
     let name = |kind: &str, number: usize| format!("{kind}-{number}");
     for number in 0..STABLE_KEYS {
         writes.command(&["SET", &name("stays", number), "1"]).await?;
         writes.command(&["SET", &name("goes", number % DELETED_KEYS), "1"]).await?;
     }
-    let (mut found, mut cursor, mut round) = (Keys::new(), "0".to_owned(), 0);
+    let mut found = Keys::new();
+    let mut cursor = "0".to_owned();
+    let mut round = 0;
     loop {
         let page;
         (cursor, page) = next_page(&mut scans, &cursor, &["COUNT", "10"]).await?;
@@ -217,7 +223,8 @@ async fn keys(connection: &mut Connection, pattern: &str) -> anyhow::Result<Keys
 }
 
 async fn scan(connection: &mut Connection, options: &[&str]) -> anyhow::Result<Keys> {
-    let (mut found, mut cursor) = (Keys::new(), "0".to_owned());
+    let mut found = Keys::new();
+    let mut cursor = "0".to_owned();
     for _ in 0..MAX_SCAN_CALLS {
         let page;
         (cursor, page) = next_page(connection, &cursor, options).await?;
@@ -247,6 +254,7 @@ async fn next_page(
 
 fn difference(wanted: &Keys, found: &Keys) -> String {
     let list = |keys: Vec<&Vec<u8>>| keys.iter().map(|key| format_bytes(key)).collect::<Vec<_>>().join(" ");
-    let (missing, more) = (wanted.difference(found).collect(), found.difference(wanted).collect());
+    let missing = wanted.difference(found).collect();
+    let more = found.difference(wanted).collect();
     format!("missing [{}], unexpected [{}]", list(missing), list(more))
 }

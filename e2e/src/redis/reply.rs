@@ -89,7 +89,8 @@ impl Reply {
 
     fn array(bytes: &[u8], begin: usize, length: i64) -> anyhow::Result<Option<(Self, usize)>> {
         let Ok(length) = usize::try_from(length) else { return Ok(Some((Self::Array(None), begin))) };
-        let (mut items, mut at) = (Vec::new(), begin);
+        let mut items = Vec::new();
+        let mut at = begin;
         for _ in 0..length {
             let Some((item, size)) = Self::parse(bytes.get(at..).unwrap_or_default())? else {
                 return Ok(None);

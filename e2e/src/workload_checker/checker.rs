@@ -191,7 +191,8 @@ impl Checker {
     }
 
     async fn stop(&self) -> anyhow::Result<()> {
-        let (load, paced) = (self.closed_loop.lock().take(), self.open_loop.lock().take());
+        let load = self.closed_loop.lock().take();
+        let paced = self.open_loop.lock().take();
         let tasks = [self.counter_task.lock().take(), self.http_task.lock().take()];
         tasks.into_iter().flatten().for_each(|task| task.abort());
         let mut errors = Vec::new();

@@ -91,7 +91,8 @@ impl DataTypes {
     ) -> anyhow::Result<Self> {
         let options = Options { deadline, ..Options::from_secret(user_folder)? };
         let client = Client::connect_lazy(endpoints, options)?;
-        let (user, shared) = (Arc::new(User::from_folder(user_folder)?), Arc::<Shared>::default());
+        let user = Arc::new(User::from_folder(user_folder)?);
+        let shared = Arc::<Shared>::default();
         let mut workers = JoinSet::new();
         for number in 0..REDIS_CLIENTS {
             let link = RedisLink::new(Arc::clone(&user), redis_addresses.to_vec(), deadline);

@@ -227,7 +227,8 @@ async fn bad_image(stage: &Stage) -> anyhow::Result<()> {
     stage.log("a bad image replaced one pod, which got the old image back");
 
     let healthy = now.first().context("there is no pod")?;
-    let (client, name) = (&stage.kube.client, healthy.name_any());
+    let client = &stage.kube.client;
+    let name = healthy.name_any();
     pods::delete(client, &stage.namespace, &name).await?;
     let returned =
         pods::await_replacement(client, &stage.namespace, &name, healthy.metadata.uid.as_deref()).await?;

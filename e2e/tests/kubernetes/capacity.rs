@@ -74,7 +74,8 @@ async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Ui
     let (lost, machine) = choose_node(stage, checker).await?;
     machines::kill(&machine).await?;
     let lost_uid = pods.remove(&lost.name);
-    let (killed, outage) = (Instant::now(), scenario::duration_or(20));
+    let killed = Instant::now();
+    let outage = scenario::duration_or(20);
     while killed.elapsed() < outage {
         checker.await_more_writes(300).await?;
         ensure_never_restarted(stage, &pods).await?;
@@ -149,7 +150,8 @@ async fn await_all(stage: &Stage, size: &str) -> anyhow::Result<(Vec<String>, Ve
 
 /// The names of the tables that are ready, and those that are blocked with the messages.
 async fn states(stage: &Stage, size: &str) -> anyhow::Result<(Vec<String>, Vec<(String, String)>)> {
-    let (mut ready, mut blocked) = (Vec::new(), Vec::new());
+    let mut ready = Vec::new();
+    let mut blocked = Vec::new();
     for table in stage.api::<KVTable>().list(&ListParams::default()).await?.items {
         let name = table.name_any();
         let Some(condition) = table.condition("Ready").ok().filter(|_| name.starts_with(size)) else {

@@ -49,10 +49,12 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 /// An idle operator writes only its Lease.
 async fn idle(stage: &mut Stage) -> anyhow::Result<()> {
     let kube = stage.kube.clone();
-    let (before, written_before) = (kube.operator_requests().await?, kube.custom_resource_writes().await?);
+    let before = kube.operator_requests().await?;
+    let written_before = kube.custom_resource_writes().await?;
     // The measurement is a minute in which nothing happens, so there is no condition to wait for.
     tokio::time::sleep(IDLE_TIME).await;
-    let (after, written_after) = (kube.operator_requests().await?, kube.custom_resource_writes().await?);
+    let after = kube.operator_requests().await?;
+    let written_after = kube.custom_resource_writes().await?;
     let since = requests_since(&before, &after)?;
     let verbs: Vec<String> = since.iter().map(|(verb, count)| format!("{verb} {count}")).collect();
     stage.record(

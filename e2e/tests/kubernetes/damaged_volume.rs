@@ -44,7 +44,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 }
 
 async fn repair_state(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
-    let (pods, id) = (stage.pod_uids("orders").await?, id_of(checker, FAILING_POD).await?);
+    let pods = stage.pod_uids("orders").await?;
+    let id = id_of(checker, FAILING_POD).await?;
     let file = damage_state(stage).await?;
     until_every("the file is repaired", POLL_INTERVAL, async || {
         let status = stage.kubectl_trilith(&["cluster", "status"]).await?.stdout;
@@ -61,7 +62,8 @@ async fn repair_state(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::R
 }
 
 async fn repair_log(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
-    let (old, volume) = (id_of(checker, OTHER_POD).await?, stage.volume_of(OTHER_POD).await?);
+    let old = id_of(checker, OTHER_POD).await?;
+    let volume = stage.volume_of(OTHER_POD).await?;
     fence(stage, &json!(OTHER_POD)).await?;
     let is_fenced = |pod: &Pod| pod.annotations().get(FENCED).map(drop).context("it is the old pod");
     stage.await_check("the node is stopped", OTHER_POD, is_fenced).await?;

@@ -28,7 +28,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let (pod, replica_count) =
         until_every("all nodes have joined", POLL_INTERVAL, async || choose_node(&checker).await).await?;
     await_replicas(&checker, &pod, replica_count).await?;
-    let (volume, pods) = (stage.volume_of(&pod).await?, stage.pod_uids("orders").await?);
+    let volume = stage.volume_of(&pod).await?;
+    let pods = stage.pod_uids("orders").await?;
     let moves = async || {
         anyhow::Ok(checker.cluster().await?.moves.iter().filter(|order| order.moves_replica).count())
     };

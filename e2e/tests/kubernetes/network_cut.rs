@@ -25,7 +25,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.await_settled("orders").await?;
     // The leader after all moves have finished.
     let leader = leader_on_other_machine(stage, &checker).await?;
-    let (name, machine) = (leader.name_any(), pods::machine(&leader)?);
+    let name = leader.name_any();
+    let machine = pods::machine(&leader)?;
     let reader = stage.start_isolated_reader(&machine, &pods::address(&leader)?, "default").await?;
     until_every("the isolated reader reads", POLL_INTERVAL, async || {
         ensure!(reader.observations().await?.observations.len() > 50, "too few reads");
@@ -61,7 +62,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let seen = reader.observations().await?;
     // The node keeps receiving reads, and must reject them once its lease has expired.
     ensure!(seen.failures > failures_before, "the disconnected node still served reads");
-    let (stale, all) = (checker.stale(&seen.observations).await?, seen.observations.len());
+    let stale = checker.stale(&seen.observations).await?;
+    let all = seen.observations.len();
     ensure!(stale.is_empty(), "{} of {all} reads were stale: {:?}", stale.len(), stale.first());
     stage.record("reads on the disconnected machine, none stale", all);
     stage.record("reads rejected there", seen.failures);

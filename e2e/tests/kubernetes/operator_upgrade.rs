@@ -48,7 +48,8 @@ async fn recreate_with_older_template(stage: &Stage) -> anyhow::Result<()> {
         stage.patch::<StatefulSet>(&set, &older).await?;
     }
     for pod in stage.pods("orders").await? {
-        let (client, name) = (&stage.kube.client, pod.name_any());
+        let client = &stage.kube.client;
+        let name = pod.name_any();
         pods::delete(client, &stage.namespace, &name).await?;
         let before = pod.metadata.uid.as_deref();
         let made = pods::await_replacement(client, &stage.namespace, &name, before).await?;

@@ -170,7 +170,8 @@ spec: {{policyName: {name}, validationActions: [Deny]}}
     })
     .await?;
 
-    let (before, began) = (stage.pod_uids("carts").await?, Instant::now());
+    let before = stage.pod_uids("carts").await?;
+    let began = Instant::now();
     let labelled = |tier: &str| {
         let mut cluster = samples::cluster("carts", 3);
         cluster.spec.pools[0].pod_template.metadata.labels.insert("tier".to_owned(), tier.to_owned());

@@ -223,7 +223,8 @@ fn check_balance(cluster: &ClusterReport, nodes: usize) -> anyhow::Result<()> {
     for zone in zones {
         let alike = serving.iter().filter(|node| !apart || node.zone == zone);
         let held: Vec<usize> = alike.map(|node| replicas_on(cluster, &[node.name.as_str()])).collect();
-        let (max, min) = (held.iter().max(), held.iter().min());
+        let max = held.iter().max();
+        let min = held.iter().min();
         let spread = max.zip(min).map(|(max, min)| max - min);
         ensure!(
             spread.is_some_and(|spread| spread <= 1),

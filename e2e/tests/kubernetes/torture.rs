@@ -35,7 +35,8 @@ const MAX_RECOVERY_TIME: Duration = Duration::from_secs(1_000);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let (seed, lasts) = (scenario::seed()?, scenario::duration_or(300));
+    let seed = scenario::seed()?;
+    let lasts = scenario::duration_or(300);
     stage.record("seed", seed);
     let orders = samples::with_memory(samples::cluster("orders", 3), &format!("{MEMORY_LIMIT_MIB}Mi"));
     let mut orders = samples::with_repair_delay(orders, "20s");
@@ -73,7 +74,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     })
     .await?;
 
-    let (mut verdicts, mut memory) = (Verdicts::default(), MemoryCheck::default());
+    let mut verdicts = Verdicts::default();
+    let mut memory = MemoryCheck::default();
     let injector = FaultInjector { stage, orders, tables: 0, events: BTreeMap::new() };
     let faults = tokio::select! {
         faults = injector.run(&application, seed, lasts) => faults,
@@ -119,7 +121,8 @@ struct FaultInjector<'a> {
 impl FaultInjector<'_> {
     /// Injects the rounds of a seed for this time. Returns the number of faults and changes.
     async fn run(mut self, application: &Application, seed: u64, lasts: Duration) -> anyhow::Result<usize> {
-        let (began, mut count) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut count = 0;
         for round in FaultPlan::new(seed).take_while(|_| began.elapsed() < lasts) {
             self.inject_all(&round).await?;
             self.await_recovery(&application.checker).await?;

@@ -155,7 +155,8 @@ impl Steps<'_> {
 
     /// The first node with the old release must refuse to start, and get the new one back.
     async fn attempt_downgrade(&self, old: &Release, new: &Release) -> anyhow::Result<()> {
-        let (stage, before) = (self.stage, self.stage.pod_uids("orders").await?);
+        let stage = self.stage;
+        let before = self.stage.pod_uids("orders").await?;
         self.patch(json!({ "image": old.node_image(stage), "updates": { "timeout": "45s" } })).await?;
         let reason = format!("needs cluster version {}", new.cluster_version);
         stage
@@ -230,10 +231,11 @@ impl Steps<'_> {
 
 /// Runs `helm upgrade` with the chart of a release, and checks that its operator and CRDs are in use.
 async fn install(stage: &Stage, release: &Release) -> anyhow::Result<()> {
-    let (values, folder) = (vec![format!("image.tag={}", release.tag)], Some(release.chart.clone()));
+    let values = vec![format!("image.tag={}", release.tag)];
+    let folder = Some(release.chart.clone());
     chart::install(&stage.kube, &InstallOptions { values, folder, ..InstallOptions::default() }).await?;
-    let (operator, expected) =
-        (stage.kube.operator_pod().await?, stage.kube.image("trilith-operator", release.tag));
+    let operator = stage.kube.operator_pod().await?;
+    let expected = stage.kube.image("trilith-operator", release.tag);
     ensure!(
         pods::image(&operator) == Some(expected.as_str()),
         "the operator is {:?}",

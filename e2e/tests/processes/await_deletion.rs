@@ -46,7 +46,8 @@ async fn a_deletion_wakes_its_waiters_and_invalid_compares_are_rejected() -> any
 
 async fn is_woken(mut kv: KvClient<Channel>, removal: Removal) -> anyhow::Result<()> {
     kv.put(put(0)).await?;
-    let (reader, began) = (kv.clone(), Instant::now());
+    let reader = kv.clone();
+    let began = Instant::now();
     let mut waiter = std::pin::pin!(exists(&reader, true));
     let reads = async {
         for _ in 0..LATER_READS {
@@ -67,7 +68,8 @@ async fn is_woken(mut kv: KvClient<Channel>, removal: Removal) -> anyhow::Result
             kv.put(put(20)).await?;
         }
     }
-    let (is_left, time) = (waiter.await?, began.elapsed());
+    let is_left = waiter.await?;
+    let time = began.elapsed();
     ensure!(!is_left && time < MAX_WAIT, "the response is {is_left} after {time:?}");
     Ok(())
 }

@@ -178,7 +178,9 @@ async fn contents(table: &Table) -> anyhow::Result<BTreeMap<Bytes, Bytes>> {
 
 /// Creates a table with continuous backup. It keeps hardly any changes that are saved already.
 async fn create_continuous_table(admin: &Admin, name: &str, partitions: u32) -> anyhow::Result<()> {
-    let (keep, keep_ms, keep_bytes) = (Keep::Bounded.into(), 600_000, 1 << 20);
+    let keep = Keep::Bounded.into();
+    let keep_ms = 600_000;
+    let keep_bytes = 1 << 20;
     let request = CreateTableRequest {
         name: name.to_owned(),
         partitions,

@@ -72,7 +72,8 @@ async fn all_formats_preserve_items(
     cluster: &Cluster,
     folder: &Path,
 ) -> anyhow::Result<()> {
-    let (client, endpoints) = (cluster.client()?, cluster.endpoints());
+    let client = cluster.client()?;
+    let endpoints = cluster.endpoints();
     cluster.create_table("source", 4).await?;
     let mut random = scenario.random(1);
     let mut operations = Vec::new();
@@ -91,7 +92,8 @@ async fn all_formats_preserve_items(
     let source = items_of(&client, "source").await?;
 
     for format in FORMATS {
-        let (file, table) = (path(folder, &format!("all.{format}")), format!("from-{format}"));
+        let file = path(folder, &format!("all.{format}"));
+        let table = format!("from-{format}");
         cluster.create_table(&table, 3).await?;
         trilith(&endpoints, &["export", &file, "-t", "source"]).await?.failed_with(0, "2,000 exported")?;
         ensure!(!Path::new(&format!("{file}.partial")).exists(), "the partial file was not deleted");
@@ -114,7 +116,8 @@ async fn all_formats_preserve_items(
 }
 
 async fn an_invalid_line_is_reported(cluster: &Cluster, folder: &Path) -> anyhow::Result<()> {
-    let (client, endpoints) = (cluster.client()?, cluster.endpoints());
+    let client = cluster.client()?;
+    let endpoints = cluster.endpoints();
     let file = path(folder, "orders.jsonl");
     let import = async |more: &[&str]| {
         let arguments = [&["import", file.as_str(), "-t", "orders"], more].concat();
@@ -154,7 +157,8 @@ async fn an_invalid_line_is_reported(cluster: &Cluster, folder: &Path) -> anyhow
 }
 
 async fn a_truncated_file_is_rejected(cluster: &Cluster, folder: &Path) -> anyhow::Result<()> {
-    let (client, endpoints) = (cluster.client()?, cluster.endpoints());
+    let client = cluster.client()?;
+    let endpoints = cluster.endpoints();
     let file = path(folder, "short.trilith");
     trilith(&endpoints, &["export", &file, "-t", "orders"]).await?.success()?;
     let whole = fs::read(&file)?;
@@ -228,7 +232,8 @@ async fn an_import_survives_a_killed_leader(
 }
 
 async fn an_export_is_resumed(cluster: &Cluster, folder: &Path) -> anyhow::Result<()> {
-    let (client, endpoints) = (cluster.client()?, cluster.endpoints());
+    let client = cluster.client()?;
+    let endpoints = cluster.endpoints();
     cluster.create_table("large", 4).await?;
     let value = vec![b'v'; 16 << 10];
     for round in 0..10 {

@@ -95,7 +95,8 @@ async fn values_are_read_and_printed_exactly(endpoints: &str) -> anyhow::Result<
 }
 
 async fn stored_data_cannot_control_a_terminal(endpoints: &str) -> anyhow::Result<()> {
-    let (key, value) = ("evil\u{1b}[2J", "red\u{1b}[31m\u{7}\u{9b}m\nnext");
+    let key = "evil\u{1b}[2J";
+    let value = "red\u{1b}[31m\u{7}\u{9b}m\nnext";
     trilith(endpoints, &["put", key, value]).await?.exited_with(0)?;
     let long = vec![b'v'; 3 << 20];
     ensure!(run_with_input(endpoints, &["put", "evil-long"], &long).await?.status.success(), "put failed");
@@ -128,7 +129,8 @@ async fn admin_responses_have_the_json_of_rest(cluster: &Cluster) -> anyhow::Res
             other => other,
         }
     }
-    let (endpoint, address) = (cluster.endpoint(0)?, cluster.http_address(0)?);
+    let endpoint = cluster.endpoint(0)?;
+    let address = cluster.http_address(0)?;
     for (command, path) in [
         ("cluster nodes", "cluster/nodes"),
         ("cluster leader", "cluster/leader"),

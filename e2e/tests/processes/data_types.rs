@@ -24,7 +24,8 @@ const WRITES_PER_STEP: u64 = 120;
 #[ignore = "make test-faults"]
 async fn all_data_types_survive_restarts_and_are_restored() -> anyhow::Result<()> {
     let scenario = Scenario::start("data-types")?;
-    let (certificates, store) = (Certificates::create().await?, tempfile::tempdir()?);
+    let certificates = Certificates::create().await?;
+    let store = tempfile::tempdir()?;
     let (mut cluster, user) = secure_cluster(&certificates, store.path()).await?;
     let load = start_load(&cluster, user.path(), scenario.seed())?;
     await_more_writes(&load).await?;
@@ -63,11 +64,13 @@ async fn all_data_types_survive_restarts_and_are_restored() -> anyhow::Result<()
 #[ignore = "make bench-limits"]
 async fn memory_stops_growing_without_restarts() -> anyhow::Result<()> {
     let scenario = Scenario::start("steady-memory")?;
-    let (certificates, store) = (Certificates::create().await?, tempfile::tempdir()?);
+    let certificates = Certificates::create().await?;
+    let store = tempfile::tempdir()?;
     let (cluster, user) = secure_cluster(&certificates, store.path()).await?;
     let create = ["table", "create", "plain", "--partitions", "8", "--history-backup"];
     cluster.trilith_as_owner(&create).await?.success()?;
-    let (endpoint, folder) = (cluster.endpoint(0)?, user.path().to_string_lossy());
+    let endpoint = cluster.endpoint(0)?;
+    let folder = user.path().to_string_lossy();
     let settings = Settings::try_parse_from([
         "",
         "--endpoint",
@@ -81,8 +84,10 @@ async fn memory_stops_growing_without_restarts() -> anyhow::Result<()> {
     checker.start(&settings).await;
     let load = start_load(&cluster, user.path(), scenario.seed())?;
 
-    let (began, lasts) = (Instant::now(), scenario::duration_or(3_600));
-    let (mut whole_run, mut second_half) = (MemoryCheck::default(), MemoryCheck::default());
+    let began = Instant::now();
+    let lasts = scenario::duration_or(3_600);
+    let mut whole_run = MemoryCheck::default();
+    let mut second_half = MemoryCheck::default();
     let mut samples = interval(SAMPLE_INTERVAL);
     while began.elapsed() < lasts {
         samples.tick().await;
@@ -95,7 +100,8 @@ async fn memory_stops_growing_without_restarts() -> anyhow::Result<()> {
         }
     }
     scenario.log(whole_run.summary());
-    let (verdict, report) = (checker.finish().await, load.stop().await?);
+    let verdict = checker.finish().await;
+    let report = load.stop().await?;
     scenario.log(format_args!("{} and {} writes", verdict.report.acknowledged, report.acknowledged));
     ensure!(verdict.is_clean(), "{verdict:?}");
     report.check()?;
@@ -114,7 +120,8 @@ async fn sample_memory(load: &DataTypes) -> anyhow::Result<Vec<NodeMemory>> {
 }
 
 fn start_load(cluster: &Cluster, user: &Path, seed: u64) -> anyhow::Result<DataTypes> {
-    let (mut endpoints, mut redis) = (Vec::new(), Vec::new());
+    let mut endpoints = Vec::new();
+    let mut redis = Vec::new();
     for node in 0..cluster.node_count() {
         endpoints.push(cluster.endpoint(node)?);
         redis.push(cluster.redis_address(node)?.to_string());

@@ -70,7 +70,8 @@ async fn the_last_node_lists_events_and_is_not_blamed_afterwards() -> anyhow::Re
     let scenario = Scenario::start("two paused nodes")?;
     let mut cluster = form().await?;
     let leader = cluster.leader_of(META_GROUP).await?;
-    let (paused, survivor) = ([leader, (leader + 1) % 3], (leader + 2) % 3);
+    let paused = [leader, (leader + 1) % 3];
+    let survivor = (leader + 2) % 3;
     let earlier = outages(&cluster, survivor, survivor).await?;
     for node in paused {
         cluster.pause(node)?;

@@ -85,7 +85,8 @@ async fn patch_by_rest(
 }
 
 async fn a_patch_preserves_other_bytes(cluster: &Cluster) -> anyhow::Result<()> {
-    let (table, endpoints) = (cluster.client()?.table("default"), cluster.endpoints());
+    let table = cluster.client()?.table("default");
+    let endpoints = cluster.endpoints();
     let value =
         r#"{ "price" : 1.10, "big":[ 12345678901234567890, 1e400 ], "u":"\u00e9", "home": {"city":"Bern"} }"#;
     table.put("doc", value, PutOptions::default()).await?;
@@ -130,10 +131,12 @@ async fn a_patch_preserves_other_bytes(cluster: &Cluster) -> anyhow::Result<()> 
 }
 
 async fn invalid_patches_are_rejected(cluster: &Cluster) -> anyhow::Result<()> {
-    let (table, endpoints) = (cluster.client()?.table("default"), cluster.endpoints());
+    let table = cluster.client()?.table("default");
+    let endpoints = cluster.endpoints();
     table.put("text", "hello", PutOptions::default()).await?;
     table.put("json", r#"{"a":1}"#, PutOptions::default()).await?;
-    let (merging, listed) = ("application/merge-patch+json", "application/json-patch+json");
+    let merging = "application/merge-patch+json";
+    let listed = "application/json-patch+json";
     for (key, media, patch, status, kind) in [
         ("text", merging, "{}", 409, "value-not-json"),
         ("absent", listed, "[]", 404, "no-such-key"),
@@ -228,7 +231,8 @@ async fn concurrent_patches_lose_no_update(scenario: &Scenario, cluster: &mut Cl
 
 /// Increments the counter. Returns the number of attempts with an unknown outcome.
 async fn count(table: Table, key: &str, client: u64, counted: Arc<AtomicU64>) -> anyhow::Result<(u64, u64)> {
-    let (mut done, mut unknown) = (0, 0);
+    let mut done = 0;
+    let mut unknown = 0;
     while done < INCREMENTS_PER_CLIENT {
         let read: Value = match table.get(key.to_owned()).await {
             Ok(item) => serde_json::from_slice(&item.context("the counter is gone")?.value)?,
@@ -238,7 +242,8 @@ async fn count(table: Table, key: &str, client: u64, counted: Arc<AtomicU64>) ->
         let number = read.get("n").and_then(Value::as_u64).context("no number")?;
         let mine =
             read.get("by").and_then(|by| by.get(client.to_string())).and_then(Value::as_u64).unwrap_or(0);
-        let (next, mine) = (number + 1, mine + 1);
+        let next = number + 1;
+        let mine = mine + 1;
         let patch = json!([
             {"op": "test", "path": "/n", "value": number},
             {"op": "replace", "path": "/n", "value": next},
@@ -273,7 +278,8 @@ struct Person {
 async fn filters_match_a_model(scenario: &Scenario, cluster: &Cluster) -> anyhow::Result<()> {
     let table = table(cluster, "people").await?;
     let mut random = scenario.random(1);
-    let (cities, tags) = (["Bern", "Genf", "Basel"], ["a", "b", "c", "d"]);
+    let cities = ["Bern", "Genf", "Basel"];
+    let tags = ["a", "b", "c", "d"];
     let mut model = BTreeMap::new();
     let mut puts = Vec::new();
     for n in 0..ITEMS {
@@ -331,8 +337,8 @@ async fn filters_match_a_model(scenario: &Scenario, cluster: &Cluster) -> anyhow
             let mut scan = table.scan(options);
             while let Some(page) = scan.next_page().await {
                 for item in page?.items {
-                    let (key, value) =
-                        (String::from_utf8_lossy(&item.key), String::from_utf8_lossy(&item.value));
+                    let key = String::from_utf8_lossy(&item.key);
+                    let value = String::from_utf8_lossy(&item.value);
                     found.push(format!("{key} {value}"));
                 }
             }
@@ -349,7 +355,8 @@ async fn filters_match_a_model(scenario: &Scenario, cluster: &Cluster) -> anyhow
 /// there are empty pages.
 async fn a_selective_filter_continues_after_empty_pages(cluster: &Cluster) -> anyhow::Result<()> {
     let table = table(cluster, "many").await?;
-    let (low, high) = (ITEMS_TO_SCAN / 3, ITEMS_TO_SCAN - 1);
+    let low = ITEMS_TO_SCAN / 3;
+    let high = ITEMS_TO_SCAN - 1;
     for from in (0..ITEMS_TO_SCAN).step_by(10_000) {
         let put = |n: u64| {
             let wanted = n == low || n == high;
@@ -361,7 +368,10 @@ async fn a_selective_filter_continues_after_empty_pages(cluster: &Cluster) -> an
     let scan = ["scan", "-t", "many", "--keys-only", "--filter", "$.wanted == true"];
     let printed = trilith(&cluster.endpoints(), &scan).await?.success()?;
     ensure!(printed == format!("{}\n{}\n", keys[0], keys[1]), "expected both items");
-    let (mut cursor, mut found, mut pages, mut empty) = (String::new(), Vec::new(), 0, 0);
+    let mut cursor = String::new();
+    let mut found = Vec::new();
+    let mut pages = 0;
+    let mut empty = 0;
     loop {
         let query = "filter=%24.wanted+%3D%3D+true&keysOnly=true";
         let address = format!(
@@ -388,7 +398,8 @@ async fn a_selective_filter_continues_after_empty_pages(cluster: &Cluster) -> an
 }
 
 async fn a_table_enforces_its_constraint(cluster: &Cluster) -> anyhow::Result<()> {
-    let (admin, endpoints) = (cluster.client()?.admin(), cluster.endpoints());
+    let admin = cluster.client()?.admin();
+    let endpoints = cluster.endpoints();
     let folder = tempfile::tempdir()?;
     let schema = folder.path().join("person.json");
     let file = schema.display().to_string();

@@ -76,7 +76,8 @@ async fn each_change_is_in_the_topic_once() -> anyhow::Result<()> {
     example.kill9()?;
     expire_history(&cluster, &table).await?;
     example = start_example()?;
-    let (status, log) = (example.await_end().await?, example.log_tail());
+    let status = example.await_end().await?;
+    let log = example.log_tail();
     ensure!(status.code() == Some(1) && log.contains("keep a longer history"), "{status}: {log}");
     ensure!(records.read()?.len() == expected.len(), "the program has skipped changes");
     scenario.log("the program stops if the table no longer has the next change");

@@ -144,7 +144,8 @@ async fn the_history_survives_a_crash_and_stays_while_another_node_is_missing() 
     cluster.create_table("orders", 1).await?;
     let mut kv = cluster.kv_at(1)?;
     for number in 0..WRITES as usize {
-        let (table, key) = ("orders".to_owned(), format!("k{number}").into());
+        let table = "orders".to_owned();
+        let key = format!("k{number}").into();
         kv.put(PutRequest { table, key, ..PutRequest::default() }).await?;
     }
     let url = format!("http://{}/api/v1/tables/orders/metrics", cluster.http_address(0)?);

@@ -138,7 +138,8 @@ async fn a_flood_of_large_values_waits_and_is_not_rejected() -> anyhow::Result<(
     let arguments = ["--memory", "256MiB", "--max-connections", "1000"].map(str::to_owned).to_vec();
     let cluster =
         Cluster::form(ClusterOptions { arguments, partitions: 1, ..ClusterOptions::default() }).await?;
-    let (table, value) = (cluster.client()?.table("default").with_deadline(TIMEOUT), random_value(BYTES));
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
+    let value = random_value(BYTES);
     try_join_all(
         (0..CLIENTS).map(|number| table.put(format!("key-{number}"), value.clone(), PutOptions::default())),
     )

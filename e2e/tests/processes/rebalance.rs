@@ -112,15 +112,20 @@ async fn replicas_and_partitions_change_under_load() -> anyhow::Result<()> {
     let cluster = Cluster::form(manual(4)).await?;
     let client = cluster.client()?;
     let admin = client.admin().with_deadline(TIMEOUT);
-    let (keys, deadline) = (300, limit::timeout(Duration::from_secs(10)));
+    let keys = 300;
+    let deadline = limit::timeout(Duration::from_secs(10));
     let seed = scenario.random(1).random();
     let load = Load { table: TABLE.to_owned(), keys, writers: 3, readers: 3, deadline, seed, bug: None };
     let running = load.start(&client);
     for (replicas, partitions) in [(1, 8), (3, 12), (3, 3)] {
         let name = TABLE.to_owned();
-        let (replicas, partitions) = (Some(replicas), Some(partitions));
-        let max_partitions = partitions;
-        let request = AlterTableRequest { name, replicas, partitions, max_partitions, ..Default::default() };
+        let request = AlterTableRequest {
+            name,
+            replicas: Some(replicas),
+            partitions: Some(partitions),
+            max_partitions: Some(partitions),
+            ..Default::default()
+        };
         admin.alter_table(request).await?;
         until("the table has the requested partitions and replicas", async || {
             // A plan leaves out busy partitions. They are in the next plan.
@@ -128,13 +133,13 @@ async fn replicas_and_partitions_change_under_load() -> anyhow::Result<()> {
             let map = admin.map().await?;
             let found = map.partitions.iter().filter(|partition| partition.partition != 0);
             let replica_counts: Vec<usize> = found.map(|partition| partition.replicas.len()).collect();
-            let is_done = replica_counts.len() == partitions.unwrap_or(0) as usize
-                && replica_counts.iter().all(|count| *count == replicas.unwrap_or(0) as usize);
+            let is_done = replica_counts.len() == partitions as usize
+                && replica_counts.iter().all(|count| *count == replicas as usize);
             ensure!(is_done, "replicas per partition: {replica_counts:?}");
             Ok(())
         })
         .await?;
-        scenario.log(format_args!("{partitions:?} partitions of {replicas:?} replicas"));
+        scenario.log(format_args!("{partitions} partitions of {replicas} replicas"));
     }
     let (history, errors) = running.finish().await?;
     ensure!(errors.is_empty(), "{} requests failed, first {:?}", errors.len(), errors.first());

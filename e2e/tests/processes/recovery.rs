@@ -140,15 +140,15 @@ async fn a_partition_that_begins_empty_twice_reuses_no_version() -> anyhow::Resu
     };
     let client = cluster.client()?;
     client.admin().with_deadline(TIMEOUT).create_table(single).await?;
-    let (table, partition) =
-        (client.table("single").with_deadline(TIMEOUT), cluster.partition_of("single", b"k").await?);
+    let table = client.table("single").with_deadline(TIMEOUT);
+    let partition = cluster.partition_of("single", b"k").await?;
     let mut version = table.put("k", "v", PutOptions::default()).await?.version;
     for alive in [5, 4] {
         cluster.await_health(alive).await?;
         let holder = cluster.leader_of(partition).await?;
         cluster.kill9(holder)?;
-        let (lost, survivor) =
-            (format!("node-{}", holder + 1), cluster.running().next().context("no node is left")?);
+        let lost = format!("node-{}", holder + 1);
+        let survivor = cluster.running().next().context("no node is left")?;
         let plan = plan(&cluster, survivor, &lost).await?;
         let command = ["--lost", &lost, "--plan", &plan, "--accept-data-loss", "--accept-empty"];
         recover_at_last(&cluster, survivor, &command).await?;
@@ -242,7 +242,8 @@ async fn only_partitions_without_a_majority_are_recovered() -> anyhow::Result<()
         std::fs::remove_dir_all(cluster.data(*node)?)?;
     }
     let lost: Vec<String> = without.iter().map(|node| format!("node-{}", node + 1)).collect();
-    let (lost, survivor) = (lost.join(","), *with_metadata.first().context("no node is left")?);
+    let lost = lost.join(",");
+    let survivor = *with_metadata.first().context("no node is left")?;
     let plan = plan(&cluster, survivor, &lost).await?;
     let command = ["--lost", &lost, "--plan", &plan, "--accept-data-loss"];
     recover_at_last(&cluster, survivor, &command).await?;

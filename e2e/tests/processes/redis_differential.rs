@@ -131,7 +131,8 @@ async fn trilith_replies_like_redis() -> anyhow::Result<()> {
     let scenario = Scenario::start("redis differential")?;
     let redis = RedisServer::start(&[]).await?;
     let cluster = Cluster::form(ClusterOptions::default()).await?;
-    let (theirs, ours) = (redis.address(), cluster.redis_address(0)?);
+    let theirs = redis.address();
+    let ours = cluster.redis_address(0)?;
     // These get the rule of one slot, like `default`. SELECT creates the others, which allow any keys.
     let tables: Vec<_> = (1..2 * SEEDS).map(|database| database.to_string()).collect();
     try_join_all(tables.iter().map(|table| cluster.create_table(table, 8))).await?;
@@ -206,7 +207,8 @@ async fn every_command_is_generated_or_has_a_reason() -> anyhow::Result<()> {
 #[ignore = "make test-redis"]
 async fn two_redis_servers_reply_alike() -> anyhow::Result<()> {
     let scenario = Scenario::start("redis beside redis")?;
-    let (one, other) = (RedisServer::start(&[]).await?, RedisServer::start(&[]).await?);
+    let one = RedisServer::start(&[]).await?;
+    let other = RedisServer::start(&[]).await?;
     let steps = steps()? / 5;
     for seed in seeds(&scenario)? {
         let run = |(spread, database, _)| {
@@ -282,7 +284,8 @@ async fn run_sequence(
     let mut generator = Generator::new(seed, spread, database, digest)?;
     let mut comparison = Comparison::start(redis, ours, database, seed).await?;
     let mut differences = BTreeMap::new();
-    let (mut inspected, mut keys) = (0, 0);
+    let mut inspected = 0;
+    let mut keys = 0;
     while comparison.command_count() < steps && differences.len() < MAX_DIFFERENCES {
         for pipeline in generator.scene() {
             if let Some(difference) = comparison.run(&pipeline).await? {

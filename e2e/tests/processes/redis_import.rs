@@ -168,7 +168,8 @@ async fn from_a_file(cluster: &Cluster, redis: &RedisServer, strings: &Strings) 
 }
 
 async fn through_an_export(cluster: &Cluster, redis: &RedisServer, strings: &Strings) -> anyhow::Result<()> {
-    let (folder, endpoints) = (tempfile::tempdir()?, cluster.endpoints());
+    let folder = tempfile::tempdir()?;
+    let endpoints = cluster.endpoints();
     let file = |extension: &str| folder.path().join(format!("all.{extension}")).display().to_string();
     let csv = trilith(&endpoints, &["export", &file("csv"), "-t", "moved"]).await?;
     csv.failed_with(1, "CSV cannot hold collections")?;
@@ -185,7 +186,8 @@ async fn through_an_export(cluster: &Cluster, redis: &RedisServer, strings: &Str
 }
 
 async fn after_interruptions(cluster: &Cluster, redis: &RedisServer) -> anyhow::Result<()> {
-    let (folder, endpoints) = (tempfile::tempdir()?, cluster.endpoints());
+    let folder = tempfile::tempdir()?;
+    let endpoints = cluster.endpoints();
     let file = folder.path().join("list.jsonl").display().to_string();
     let run = async |arguments: &[&str]| trilith(&endpoints, &[arguments, &["-t", "copied"]].concat()).await;
     run(&["export", &file, "--prefix", "large:list"]).await?.exited_with(0)?;
@@ -277,8 +279,8 @@ async fn select(address: SocketAddr, table: &str) -> anyhow::Result<Connection> 
 }
 
 async fn ensure_same_collections(cluster: &Cluster, redis: &RedisServer, table: &str) -> anyhow::Result<()> {
-    let (mut theirs, mut ours) =
-        (select(redis.address(), "2").await?, select(cluster.redis_address(0)?, table).await?);
+    let mut theirs = select(redis.address(), "2").await?;
+    let mut ours = select(cluster.redis_address(0)?, table).await?;
     for (key, read) in READS {
         let is_same = contents(&mut theirs, key, read).await? == contents(&mut ours, key, read).await?;
         ensure!(is_same, "{key} differs in the table {table}");

@@ -56,7 +56,8 @@ async fn run_jobs(application: &'static str) -> anyhow::Result<()> {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The first tick is immediate.
     ticks.tick().await;
-    let (mut kills, mut leader_kills) = (0, 0);
+    let mut kills = 0;
+    let mut leader_kills = 0;
     let mut node = 0;
     let status = loop {
         ticks.tick().await;

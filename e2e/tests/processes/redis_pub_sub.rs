@@ -122,7 +122,8 @@ async fn no_message_of_a_commit_is_lost_in_a_split() -> anyhow::Result<()> {
 
 async fn messages_arrive_in_order(cluster: &Cluster) -> anyhow::Result<()> {
     let mut publisher = open(cluster, 0).await?;
-    let (mut local, mut remote) = (open(cluster, 0).await?, open(cluster, 1).await?);
+    let mut local = open(cluster, 0).await?;
+    let mut remote = open(cluster, 1).await?;
     let mut by_pattern = open(cluster, 2).await?;
     expect(&mut remote, "CLIENT SETNAME worker", "OK").await?;
     let id = run(&mut remote, "CLIENT ID").await?;
@@ -173,7 +174,8 @@ async fn resp3_has_pushes(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn channels_are_checked_like_keys(cluster: &Cluster) -> anyhow::Result<()> {
     let user = cluster.create_user("ann", &["--grant", "default:public/=read"]).await?;
-    let (mut publisher, mut other) = (open(cluster, 0).await?, open(cluster, 2).await?);
+    let mut publisher = open(cluster, 0).await?;
+    let mut other = open(cluster, 2).await?;
     expect(&mut other, "SUBSCRIBE private/b", "subscribe private/b 1").await?;
     let mut ann = open(cluster, 1).await?;
     expect(&mut ann, &format!("AUTH ann {}", user.secret), "OK").await?;
@@ -191,7 +193,8 @@ async fn channels_are_checked_like_keys(cluster: &Cluster) -> anyhow::Result<()>
 }
 
 async fn a_slow_subscriber_is_disconnected(cluster: &Cluster) -> anyhow::Result<()> {
-    let (mut publisher, mut slow) = (open(cluster, 0).await?, open(cluster, 1).await?);
+    let mut publisher = open(cluster, 0).await?;
+    let mut slow = open(cluster, 1).await?;
     expect(&mut slow, "SUBSCRIBE large", "subscribe large 1").await?;
     let command = format!("PUBLISH large {}", "x".repeat(1 << 20));
     until("the subscriber is no receiver", async || expect(&mut publisher, &command, "0").await).await?;
@@ -202,8 +205,10 @@ async fn a_slow_subscriber_is_disconnected(cluster: &Cluster) -> anyhow::Result<
 }
 
 async fn failed_nodes_lose_their_subscribers(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let (mut publisher, mut healthy) = (open(cluster, 0).await?, open(cluster, 1).await?);
-    let (mut affected, mut unaffected) = (open(cluster, 2).await?, open(cluster, 2).await?);
+    let mut publisher = open(cluster, 0).await?;
+    let mut healthy = open(cluster, 1).await?;
+    let mut affected = open(cluster, 2).await?;
+    let mut unaffected = open(cluster, 2).await?;
     expect(&mut healthy, "SUBSCRIBE jobs", "subscribe jobs 1").await?;
     expect(&mut affected, "SUBSCRIBE jobs", "subscribe jobs 1").await?;
     expect(&mut unaffected, "SUBSCRIBE quiet", "subscribe quiet 1").await?;

@@ -43,7 +43,8 @@ async fn a_queue_loses_and_repeats_nothing_while_the_node_of_its_clients_lives()
     for fault in faults {
         let leader = cluster.leader_of(partition).await?;
         let address = cluster.redis_address((leader + 1) % 3)?;
-        let (popped, is_done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let popped = Arc::new(AtomicU64::new(0));
+        let is_done = Arc::new(AtomicBool::new(false));
         let producer = tokio::spawn(produce(address, Arc::clone(&is_done)));
         let consumer = tokio::spawn(consume(address, Arc::clone(&popped)));
         let progress = async |from: u64| {
@@ -99,7 +100,8 @@ async fn consume(address: SocketAddr, popped: Arc<AtomicU64>) -> anyhow::Result<
         if job.is_empty() {
             return Ok(());
         }
-        let (job, expected) = (job.parse::<u64>()?, popped.fetch_add(1, Ordering::Relaxed) + 1);
+        let job = job.parse::<u64>()?;
+        let expected = popped.fetch_add(1, Ordering::Relaxed) + 1;
         ensure!(job == expected, "job {job} came in place of job {expected}");
     }
 }

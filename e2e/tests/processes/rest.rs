@@ -20,7 +20,9 @@ async fn curl_uses_rest() -> anyhow::Result<()> {
     // Every node accepts requests for all keys.
     let apis = [0, 1, 2].map(|node| cluster.http_address(node).map(HttpApi));
     let [one, two, three] = apis;
-    let (one, two, three) = (one?, two?, three?);
+    let one = one?;
+    let two = two?;
+    let three = three?;
 
     values(&one, &two).await?;
     scenario.log("values of every kind are returned unchanged");
@@ -287,7 +289,9 @@ async fn lists(three: &HttpApi) -> anyhow::Result<()> {
     ensure!(member(&stopped, "results")?.to_string().contains("/problems/not-applied"), "{stopped}");
     same(&three.get("/api/v1/kv/%7Bt%7Dx").await?.json(200)?, "value", 1)?;
 
-    let (mut keys, mut cursor, mut pages) = (Vec::new(), String::new(), 0);
+    let mut keys = Vec::new();
+    let mut cursor = String::new();
+    let mut pages = 0;
     loop {
         let path = format!("/api/v1/kv/range?prefix=list&limit=10&keysOnly=true&reverse=true{cursor}");
         let page = three.get(&path).await?.json(200)?;

@@ -132,7 +132,8 @@ impl Drop for Client {
 /// Waits until each client has completed more requests. Fails if a request has failed.
 async fn await_requests(clients: &mut [Client]) -> anyhow::Result<()> {
     for client in clients {
-        let (protocol, completed) = (client.protocol, Arc::clone(&client.completed));
+        let protocol = client.protocol;
+        let completed = Arc::clone(&client.completed);
         let target = completed.load(Ordering::Relaxed) + REQUESTS_PER_STEP;
         let condition = format!("the {protocol} client makes progress");
         let progress = until(&condition, async || {

@@ -17,7 +17,8 @@ async fn no_item_is_sold_twice_while_a_node_is_killed() -> anyhow::Result<()> {
     // Create the products first, so that the load does not wait for that.
     let new = shop(cluster.endpoints(), &["check"]).await?;
     ensure!(new.contains("0 orders, 0 items sold"), "{new}");
-    let (endpoints, is_restarted) = (cluster.endpoints(), Cell::new(false));
+    let endpoints = cluster.endpoints();
+    let is_restarted = Cell::new(false);
     let load = async {
         loop {
             // The load checks the accounts itself.
@@ -44,7 +45,8 @@ async fn no_item_is_sold_twice_while_a_node_is_killed() -> anyhow::Result<()> {
 
 /// Waits until the shoppers have made a hundred more changes to their orders.
 async fn await_changes(orders: &Table) -> anyhow::Result<()> {
-    let (mut watch, mut changes) = (orders.watch(WatchOptions::default()), 0);
+    let mut watch = orders.watch(WatchOptions::default());
+    let mut changes = 0;
     let count = async {
         while changes < 100 {
             changes += watch.next().await?.events.len();
@@ -60,8 +62,8 @@ fn shop(endpoints: String, arguments: &[&str]) -> impl Future<Output = anyhow::R
         let mut command = Command::new(find("trilith-shop")?);
         command.arg("--endpoint").arg(endpoints).args(&arguments);
         let output = run_to_end("trilith-shop", &mut command, b"").await?;
-        let (stdout, stderr) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{stdout}{stderr}");
         Ok(stdout.into_owned())
     }

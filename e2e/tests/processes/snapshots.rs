@@ -43,10 +43,13 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
     for pair in 0..PAIRS {
         change(&table, pair, 0).await?;
     }
-    let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let written = Arc::new(AtomicU64::new(0));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        let (table, stop, written) = (table.clone(), Arc::clone(&stop), Arc::clone(&written));
+        let table = table.clone();
+        let stop = Arc::clone(&stop);
+        let written = Arc::clone(&written);
         writers.spawn(async move {
             for number in 1.. {
                 for pair in (0..PAIRS).filter(|pair| pair % WRITERS == writer) {

@@ -105,7 +105,8 @@ async fn a_disconnected_leader_serves_no_stale_reads() -> anyhow::Result<()> {
             written.and(moved)
         };
         let (sums, next) = tokio::join!(reads, writes);
-        let ((successes, failures), next) = (sums?, next?);
+        let (successes, failures) = sums?;
+        let next = next?;
         cluster.heal(leader)?;
         scenario.log(format_args!(
             "round {round}: leader {leader} was disconnected and {next} took over; {successes} correct reads, \
@@ -138,14 +139,17 @@ struct Counter {
 
 impl Counter {
     async fn begin(cluster: &Cluster) -> anyhow::Result<Self> {
-        let (value, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let value = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
         let last_error = Arc::default();
         let mut tasks = JoinSet::new();
         let table = cluster.client()?.table(TABLE).with_deadline(Duration::from_secs(4));
         tasks.spawn(count(table, Arc::clone(&value), Arc::clone(&last_error), Arc::clone(&stop)));
         for node in 0..cluster.node_count() {
             for _ in 0..2 {
-                let (client, value, stop) = (cluster.kv_at(node)?, Arc::clone(&value), Arc::clone(&stop));
+                let client = cluster.kv_at(node)?;
+                let value = Arc::clone(&value);
+                let stop = Arc::clone(&stop);
                 tasks.spawn(async move {
                     let mut successes = 0;
                     while !stop.load(Ordering::Acquire) {
@@ -254,7 +258,8 @@ impl OpenConnection {
 
 /// The numbers of successful and failed reads.
 async fn count_results(mut reads: JoinSet<anyhow::Result<bool>>) -> anyhow::Result<(usize, usize)> {
-    let (mut successes, mut failures) = (0, 0);
+    let mut successes = 0;
+    let mut failures = 0;
     while let Some(read) = reads.join_next().await {
         if read.context("a read failed")?? { successes += 1 } else { failures += 1 }
     }

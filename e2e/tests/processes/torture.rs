@@ -103,7 +103,8 @@ async fn form(nodes: usize, round_trip_ms: Option<u64>, disk: &Disk) -> anyhow::
 }
 
 async fn torture(injector: &mut FaultInjector<'_>, kinds: &[Kind]) -> anyhow::Result<()> {
-    let (scenario, nodes) = (injector.scenario, injector.cluster.node_count());
+    let scenario = injector.scenario;
+    let nodes = injector.cluster.node_count();
     let client = injector.cluster.client()?;
     let load = Load {
         table: TABLE.to_owned(),
@@ -136,7 +137,8 @@ async fn torture(injector: &mut FaultInjector<'_>, kinds: &[Kind]) -> anyhow::Re
     };
     let stop = AtomicBool::new(false);
     let faults = async {
-        let (began, lasts) = (Instant::now(), duration_or(60));
+        let began = Instant::now();
+        let lasts = duration_or(60);
         let mut random = scenario.random(4);
         let mut count = 0;
         while began.elapsed() < lasts {
@@ -155,7 +157,8 @@ async fn torture(injector: &mut FaultInjector<'_>, kinds: &[Kind]) -> anyhow::Re
         count
     };
     let (count, ()) = tokio::join!(faults, admin_operations.run(scenario.random(5), &stop));
-    let (count, healed) = (count?, Instant::now());
+    let count = count?;
+    let healed = Instant::now();
     injector.record(format!("the last of {count} faults has ended"));
     await_writes().await?;
     injector.start_all()?;

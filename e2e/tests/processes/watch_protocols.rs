@@ -68,7 +68,9 @@ impl Events {
     }
 
     async fn read(&mut self) -> anyhow::Result<Event> {
-        let (mut name, mut id, mut data) = (String::new(), String::new(), String::new());
+        let mut name = String::new();
+        let mut id = String::new();
+        let mut data = String::new();
         loop {
             let line = self.lines.next_line().await?.context("the events have ended")?;
             match line.split_once(": ").or_else(|| line.split_once(':')) {

@@ -106,7 +106,8 @@ impl Inventory {
     /// Reserves items of a product for an order. Returns false if there are not enough. A retry
     /// does not reserve more.
     pub async fn reserve(&self, product: &str, order: &str, count: u64) -> anyhow::Result<bool> {
-        let (key, reservation_key) = (key_of(product), reservation_key(product, order));
+        let key = key_of(product);
+        let reservation_key = reservation_key(product, order);
         loop {
             if let Some(taken) = read::<Reservation>(&self.table, &reservation_key).await? {
                 return Ok(taken.value.count > 0);
@@ -131,7 +132,8 @@ impl Inventory {
 
     /// Releases the reservation of an order. The order can then no longer reserve this product.
     pub async fn release(&self, product: &str, order: &str) -> anyhow::Result<()> {
-        let (key, reservation_key) = (key_of(product), reservation_key(product, order));
+        let key = key_of(product);
+        let reservation_key = reservation_key(product, order);
         let released = put_with_ttl(&reservation_key, &Reservation { count: 0 }, Some(RELEASED_TTL))?;
         loop {
             let txn = match read::<Reservation>(&self.table, &reservation_key).await? {

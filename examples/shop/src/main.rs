@@ -169,7 +169,8 @@ async fn open(endpoint: &[String], options: &Options, replicas: u32) -> anyhow::
     create(&admin, "shop-orders", replicas, order_indexes).await?;
     let goods = Inventory { table: client.table("shop-goods") };
     for (id, name, category, price, stock) in ASSORTMENT {
-        let (name, category) = (name.to_owned(), category.to_owned());
+        let name = name.to_owned();
+        let category = category.to_owned();
         let product = Product { name, category, price, stock, received: stock };
         let options = PutOptions {
             condition: Some(Condition::Absent),

@@ -46,11 +46,14 @@ impl fmt::Display for Counts {
 /// Runs a number of shoppers for a duration. Each completes its last order, at most
 /// [`RESPONSE_TIMEOUT`] later.
 pub async fn shop(orders: &Orders, products: Vec<String>, shoppers: usize, duration: Duration) -> Counts {
-    let (counts, products) = (Arc::new(Counts::default()), Arc::new(products));
+    let counts = Arc::new(Counts::default());
+    let products = Arc::new(products);
     let until = Instant::now() + duration;
     let all: Vec<_> = (0..shoppers)
         .map(|_| {
-            let (orders, counts, products) = (orders.clone(), Arc::clone(&counts), Arc::clone(&products));
+            let orders = orders.clone();
+            let counts = Arc::clone(&counts);
+            let products = Arc::clone(&products);
             tokio::spawn(async move {
                 let shopping = async {
                     while Instant::now() < until {
@@ -71,7 +74,8 @@ pub async fn shop(orders: &Orders, products: Vec<String>, shoppers: usize, durat
 }
 
 async fn buy(orders: &Orders, products: &[String], counts: &Counts) {
-    let (name, cart) = (Uuid::new_v4().to_string(), choose(products));
+    let name = Uuid::new_v4().to_string();
+    let cart = choose(products);
     while orders.save_cart(&name, &cart).await.is_err() {
         counts.repeated.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(RETRY_DELAY).await;

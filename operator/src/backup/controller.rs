@@ -35,7 +35,9 @@ impl ReconciledResource for KVBackup {
     }
 
     async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<NextReconcile> {
-        let (context, key, now) = (pass.context, &pass.cluster, pass.now);
+        let context = pass.context;
+        let key = &pass.cluster;
+        let now = pass.now;
         if pass.is_deleted {
             return delete(self, context, key).await;
         }

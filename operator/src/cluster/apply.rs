@@ -231,7 +231,8 @@ impl Executor<'_> {
             }
             Step::Join { pod } => {
                 let member = self.member()?;
-                let (address, of) = (self.current_address(pod).await?, self.current_address(member).await?);
+                let address = self.current_address(pod).await?;
+                let of = self.current_address(member).await?;
                 self.connection()?.join(&address, &of).await.map_err(data_plane)
             }
             Step::Restore(request) => {

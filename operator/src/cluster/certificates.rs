@@ -83,7 +83,8 @@ pub enum Purpose {
 
 /// The Secrets of a cluster, which are read again if that is due. None: the cluster has no certificates.
 pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<CertificateSecrets> {
-    let (context, now) = (pass.context, pass.now.as_second());
+    let context = pass.context;
+    let now = pass.now.as_second();
     let known = context.certificates.lock().get(&pass.cluster).cloned();
     // While security is switched off, the nodes still need the last certificates.
     let Some(security) = security(cluster) else { return known };
@@ -132,12 +133,14 @@ pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<Certificate
 /// Plans and applies steps until the certificates are current, or wait for the nodes. Returns the last plan.
 /// After a failure, the previous certificates stay in use.
 pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&ClusterView>) -> Plan {
-    let (mut last, mut has_written) = (Plan::default(), false);
+    let mut last = Plan::default();
+    let mut has_written = false;
     let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
     let services = caches::of_cluster(&pass.context.caches.services, &pass.cluster);
     for round in 0..MAX_ROUNDS {
         let Some(secrets) = observe(pass, cluster).await else { break };
-        let (is_paused, now) = (pass.is_paused, pass.now.as_second());
+        let is_paused = pass.is_paused;
+        let now = pass.now.as_second();
         last = plan::plan(&Inputs {
             cluster,
             secrets: &secrets,
@@ -147,7 +150,8 @@ pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&C
             is_paused,
             now,
         });
-        let (mut has_changed, mut has_failed) = (false, false);
+        let mut has_changed = false;
+        let mut has_failed = false;
         let mut closed_gate = None;
         for step in &last.steps {
             if let Err(why) = check_gate(pass, &pods, step).await {

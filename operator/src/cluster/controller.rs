@@ -75,7 +75,9 @@ async fn reconcile_spec(
     pass: &Pass<'_>,
     mut found: ClusterState,
 ) -> kube::Result<NextReconcile> {
-    let (context, key, now) = (pass.context, &pass.cluster, pass.now);
+    let context = pass.context;
+    let key = &pass.cluster;
+    let now = pass.now;
     let tls = certificates::observe(pass, resource).await.and_then(|secrets| secrets.tls);
     observe::query_data_plane(&context.connections, key, tls, &mut found).await;
     // Certificates have a plan of their own. Otherwise a mistake in the spec would stop the cluster once they

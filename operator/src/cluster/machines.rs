@@ -112,7 +112,8 @@ fn suits(machine: &Node, pool: &Pool) -> bool {
 
 fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let text = |field: Option<&String>| field.cloned().unwrap_or_default();
-    let (key, effect) = (text(toleration.key.as_ref()), text(toleration.effect.as_ref()));
+    let key = text(toleration.key.as_ref());
+    let effect = text(toleration.effect.as_ref());
     (key.is_empty() || key == taint.key)
         && (effect.is_empty() || effect == taint.effect)
         && match text(toleration.operator.as_ref()).as_str() {

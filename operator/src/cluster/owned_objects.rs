@@ -31,7 +31,8 @@ pub async fn apply(
     observed: &ObservedCluster,
     plan: &Plan,
 ) -> Result<(), ObjectError> {
-    let (client, caches) = (&context.client, &context.caches);
+    let client = &context.client;
+    let caches = &context.caches;
     let mut failed = None;
     let mut note = |result: Result<bool, ObjectError>| {
         if let Err(error) = result {
@@ -121,7 +122,8 @@ pub async fn apply_service_monitor(client: &Client, cluster: &ValidCluster) -> R
     }
     let resource = service_monitor::resource();
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &cluster.namespace, &resource);
-    let (kind, name) = (resource.kind, cluster.name.clone());
+    let kind = resource.kind;
+    let name = cluster.name.clone();
     let present = match api.get(&name).await {
         Ok(monitor) => Some(monitor),
         // The API server also returns 404 if the kind does not exist.

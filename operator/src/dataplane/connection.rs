@@ -427,7 +427,8 @@ fn seconds(milliseconds: u64) -> i64 {
 
 /// The part of a table's entry that the operator needs.
 pub fn table_view(entry: v1::TableEntry) -> TableView {
-    let (options, settings) = (v1::TableOptions::of(&entry), entry.settings.unwrap_or_default());
+    let options = v1::TableOptions::of(&entry);
+    let settings = entry.settings.unwrap_or_default();
     TableView {
         id: entry.table,
         name: entry.name,
@@ -476,7 +477,9 @@ mod tests {
     /// replica of the last one.
     #[tokio::test]
     async fn any_number_of_single_replicas_is_allowed_to_become_unavailable() {
-        let (ip, node, other) = (address(), NodeId(Uuid::from_u128(1)), NodeId(Uuid::from_u128(2)));
+        let ip = address();
+        let node = NodeId(Uuid::from_u128(1));
+        let other = NodeId(Uuid::from_u128(2));
         let replica =
             |node| v1::ReplicaEntry { node: convert::node_bytes(node), ..v1::ReplicaEntry::default() };
         let partition = |number, replicas| v1::PartitionStatus {
@@ -517,7 +520,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_is_found_although_the_first_addresses_do_not_respond() {
-        let (ip, cluster) = (address(), ClusterId(Uuid::from_u128(1)));
+        let ip = address();
+        let cluster = ClusterId(Uuid::from_u128(1));
         let admin = FakeAdmin::default();
         admin.script.lock().status.cluster = cluster.to_bytes().to_vec().into();
         admin.serve(SocketAddr::from((ip, 7400))).await;
@@ -533,8 +537,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_order_is_not_sent_to_a_pod_that_has_not_joined() {
-        let (ip, cluster) = (address(), ClusterId(Uuid::from_u128(1)));
-        let (outsider, member) = (FakeAdmin::default(), FakeAdmin::default());
+        let ip = address();
+        let cluster = ClusterId(Uuid::from_u128(1));
+        let outsider = FakeAdmin::default();
+        let member = FakeAdmin::default();
         member.script.lock().status.cluster = cluster.to_bytes().to_vec().into();
         outsider.serve(SocketAddr::from((ip, 7400))).await;
         member.serve(SocketAddr::from((ip, 7401))).await;

@@ -250,7 +250,9 @@ impl From<IndexSettings> for Index {
 impl Index {
     /// The index as a setting of the Admin service.
     pub fn settings(&self) -> IndexSettings {
-        let (name, path, kind) = (self.name.clone(), self.path.clone(), self.kind.into());
+        let name = self.name.clone();
+        let path = self.path.clone();
+        let kind = self.kind.into();
         let Self { unique, sparse, .. } = *self;
         IndexSettings { id: 0, name, path, r#type: kind, unique, sparse }
     }

@@ -151,7 +151,8 @@ impl Caches {
         watched: &WatchScope,
         cluster_scoped: &ClusterScopedCaches,
     ) -> (Self, Watches) {
-        let (cluster_queue, table_queue) = (WorkQueue::default(), WorkQueue::default());
+        let cluster_queue = WorkQueue::default();
+        let table_queue = WorkQueue::default();
         let mut tasks = JoinSet::new();
         let own = || watcher::Config::default().labels(OWN_OBJECTS).any_semantic();
         let all = watcher::Config::default;
@@ -161,8 +162,9 @@ impl Caches {
             pods.clone(),
             cluster_queue.clone(),
         ));
-        let (filter, clusters, tables) =
-            (ChangeFilter::default(), cluster_queue.clone(), table_queue.clone());
+        let filter = ChangeFilter::default();
+        let clusters = cluster_queue.clone();
+        let tables = table_queue.clone();
         let user_queue = WorkQueue::default();
         let users = user_queue.clone();
         let on_cluster = move |event: WatchEvent<KVCluster>| {
@@ -174,7 +176,8 @@ impl Caches {
                 clusters.add(namespaced_name(&cluster));
             }
         };
-        let (filter, tables) = (ChangeFilter::default(), table_queue.clone());
+        let filter = ChangeFilter::default();
+        let tables = table_queue.clone();
         let on_table = move |event: WatchEvent<KVTable>| {
             // Other resources for the same table are reconciled when one is created, deleted or
             // changed.
@@ -386,7 +389,8 @@ mod tests {
             table.metadata.namespace = Some("shop".to_owned());
             server.seed(&format!("/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvtables/{name}"), &table);
         }
-        let (client, mut tasks) = (server.client(), JoinSet::new());
+        let client = server.client();
+        let mut tasks = JoinSet::new();
         let cluster_scoped = ClusterScopedCaches::start(&client, &mut tasks);
         let (caches, _watches) =
             Caches::start(&client, &WatchScope::Namespace("shop".to_owned()), &cluster_scoped);

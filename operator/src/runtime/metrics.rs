@@ -49,7 +49,8 @@ impl Default for Metrics {
         let reconciles = counters("trilith_operator_reconciles", "Reconciles, by kind of resource");
         let errors = counters("trilith_operator_reconcile_errors", "Failed reconciles, by kind of resource");
         let steps = counters("trilith_operator_steps", "Executed steps, by name");
-        let (leading, clusters) = (Gauge::default(), Clusters::default());
+        let leading = Gauge::default();
+        let clusters = Clusters::default();
         registry.register(
             "trilith_operator_is_leader",
             "Whether this replica is the leader",

@@ -198,7 +198,8 @@ fn to_value<K: ManagedObject>(object: &K) -> Result<Value, ObjectError> {
 /// The operator's object with the name of a declared one, from the API server. An object of another
 /// owner is an error.
 pub async fn get_ours<K: ManagedObject>(client: &Client, declared: &K) -> Result<Option<K>, ObjectError> {
-    let (name, namespace) = (declared.name_any(), declared.namespace().unwrap_or_default());
+    let name = declared.name_any();
+    let namespace = declared.namespace().unwrap_or_default();
     let api: Api<K> = Api::namespaced(client.clone(), &namespace);
     let there = api.get_opt(&name).await.map_err(|error| refused(declared, error))?;
     match there {
@@ -238,7 +239,8 @@ pub fn secret_hash(declared: &Secret) -> String {
 }
 
 async fn apply<K: ManagedObject>(client: &Client, declared: &K, value: Value) -> Result<K, ObjectError> {
-    let (name, namespace) = (declared.name_any(), declared.namespace().unwrap_or_default());
+    let name = declared.name_any();
+    let namespace = declared.namespace().unwrap_or_default();
     let api: Api<K> = Api::namespaced(client.clone(), &namespace);
     let params = PatchParams::apply(MANAGER).force();
     let applied = api.patch(&name, &params, &Patch::Apply(value)).await;

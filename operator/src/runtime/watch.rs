@@ -43,7 +43,8 @@ impl<T: Clone + Eq + Hash> ChangeFilter<T> {
             WatchEvent::Applied(object) => {
                 let mut hasher = DefaultHasher::new();
                 relevant(object).hash(&mut hasher);
-                let (name, now) = (name(object), hasher.finish());
+                let name = name(object);
+                let now = hasher.finish();
                 (seen.insert(name.clone(), now) != Some(now)).then_some(name)
             }
             WatchEvent::Deleted(object) => {

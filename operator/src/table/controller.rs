@@ -41,7 +41,9 @@ impl ReconciledResource for KVTable {
     }
 
     async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<NextReconcile> {
-        let (context, now, deleting) = (pass.context, pass.now, pass.is_deleted);
+        let context = pass.context;
+        let now = pass.now;
+        let deleting = pass.is_deleted;
         let before = self.status.clone().unwrap_or_default();
         let generation = self.metadata.generation.unwrap_or_default();
         let table = match if deleting { Ok(for_deletion(self)) } else { validate(self).map(Some) } {

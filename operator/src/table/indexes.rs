@@ -22,7 +22,8 @@ impl From<&Declared> for Index {
             DeclaredType::Bool => IndexType::Bool,
             DeclaredType::Timestamp => IndexType::Timestamp,
         };
-        let (name, path) = (declared.name.clone(), declared.path.clone());
+        let name = declared.name.clone();
+        let path = declared.path.clone();
         Self { name, path, kind, unique: declared.unique.is_enabled(), sparse: declared.sparse.is_enabled() }
     }
 }
@@ -40,13 +41,15 @@ mod tests {
     use super::*;
 
     fn index(name: &str, path: &str) -> Index {
-        let (name, path) = (name.to_owned(), path.to_owned());
+        let name = name.to_owned();
+        let path = path.to_owned();
         Index { name, path, kind: IndexType::String, unique: false, sparse: false }
     }
 
     #[test]
     fn changed_indexes_are_dropped_and_added() {
-        let (a, b) = (index("a", "$.a"), index("b", "$.b"));
+        let a = index("a", "$.a");
+        let b = index("b", "$.b");
         assert_eq!(difference(&[a.clone(), b.clone()], &[b.clone(), a.clone()]), None);
         let other = index("a", "$.c");
         assert_eq!(

@@ -85,7 +85,9 @@ const UNAVAILABLE_AFTER_SECONDS: i64 = 10;
 /// Reads the state of a table. None: the cluster is available, but this operator has just started
 /// and is not connected to it yet.
 pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<ObservedTable> {
-    let (context, key, now) = (pass.context, pass.cluster.clone(), pass.now);
+    let context = pass.context;
+    let key = pass.cluster.clone();
+    let now = pass.now;
     let mut observed = ObservedTable {
         claimants: claimants(context, table),
         paused: pass.is_paused,

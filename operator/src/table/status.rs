@@ -239,7 +239,8 @@ fn shown_index(status: &IndexStatus) -> ShownIndex {
 /// The progress of a split or merge of partitions, if there is one.
 pub fn split_or_merge(observed: &ObservedTable) -> Option<(Reason, String)> {
     let table = observed.table.as_ref().filter(|table| table.target_partitions > 0)?;
-    let (present, wanted) = (table.partitions, table.target_partitions);
+    let present = table.partitions;
+    let wanted = table.target_partitions;
     let message = match present <= wanted {
         true => format!("splitting partitions: {present} of {wanted}"),
         false => format!("merging partitions: {present} now, {wanted} when finished"),

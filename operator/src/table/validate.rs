@@ -65,7 +65,9 @@ pub fn validate(table: &KVTable) -> Result<ValidTable, InvalidSpec> {
         problems.push(format!("spec.name: {error}"));
     }
     let count = |value: i32| u32::try_from(value).unwrap_or_default();
-    let (partitions, buckets, replicas) = (count(spec.partitions), count(spec.buckets), count(spec.replicas));
+    let partitions = count(spec.partitions);
+    let buckets = count(spec.buckets);
+    let replicas = count(spec.replicas);
     if !buckets.is_power_of_two() || buckets > 1024 {
         problems.push(format!("spec.buckets: {} is not a power of two up to 1024", spec.buckets));
     }
@@ -140,7 +142,8 @@ fn values(declared: &Values, problems: &mut Vec<String>) -> ValueSettings {
 
 /// Converts the limits of the change history.
 fn history(declared: &History, problems: &mut Vec<String>) -> HistorySettings {
-    let (before, backup) = (declared.before.is_enabled(), declared.backup.is_enabled());
+    let before = declared.before.is_enabled();
+    let backup = declared.backup.is_enabled();
     let keep = match declared.keep {
         HistoryRetention::Default => history_settings::Keep::Default,
         HistoryRetention::None => history_settings::Keep::Off,

@@ -56,7 +56,8 @@ impl ReconciledResource for KVUser {
     }
 
     async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<NextReconcile> {
-        let (context, key) = (pass.context, &pass.cluster);
+        let context = pass.context;
+        let key = &pass.cluster;
         let before = self.status.clone().unwrap_or_default();
         let mut after = before.clone();
         let cluster = last_valid::cluster(context, key);

@@ -35,7 +35,8 @@ pub async fn update(client: &Client, user: &KVUser, data: &Data) -> Result<(), E
     let Some(namespace) = user.spec.secret.copy_to.clone().filter(|namespace| *namespace != own) else {
         return Ok(());
     };
-    let (secret, user) = (user.secret_name(), format!("{own}/{}", user.name_any()));
+    let secret = user.secret_name();
+    let user = format!("{own}/{}", user.name_any());
     let api: Api<Secret> = Api::namespaced(client.clone(), &namespace);
     let accepts = |copy: &Secret| copy.annotations().get(COPY_OF) == Some(&user);
     let Some(copy) = api.get_opt(&secret).await?.filter(accepts) else {

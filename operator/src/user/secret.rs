@@ -41,7 +41,8 @@ pub fn secret(
     password: Option<&str>,
     authorities: Option<ByteString>,
 ) -> Secret {
-    let (name, namespace) = (user.name_any(), user.namespace().unwrap_or_default());
+    let name = user.name_any();
+    let namespace = user.namespace().unwrap_or_default();
     let host = format!("{}.{namespace}.svc", names::client_service(&cluster.name_any()));
     let uri = |scheme: &str, port: ports::Port, uses_tls: bool| {
         let encrypted = if uses_tls { "s" } else { "" };

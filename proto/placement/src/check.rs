@@ -155,7 +155,8 @@ impl Checker<'_> {
     }
 
     fn check_add(&self, partition: &Partition, table: &Table, to: NodeId) -> Result<(), Fault> {
-        let (have, wanted) = (partition.replicas.len(), usize::from(table.replicas));
+        let have = partition.replicas.len();
+        let wanted = usize::from(table.replicas);
         if have >= wanted {
             return Err(Fault::TooManyReplicas { have, wanted });
         }
@@ -170,7 +171,8 @@ impl Checker<'_> {
         from: NodeId,
     ) -> Result<(), Fault> {
         check_replica(partition, replica, from)?;
-        let (have, wanted) = (partition.replicas.len(), usize::from(table.replicas));
+        let have = partition.replicas.len();
+        let wanted = usize::from(table.replicas);
         if have <= wanted {
             return Err(Fault::TooFewReplicas { have, wanted });
         }
@@ -279,7 +281,8 @@ fn without(partition: &Partition, node: NodeId) -> Vec<Replica> {
 /// Checks that loads are more even with the move of an item than without it, after the whole plan.
 fn check_benefit(loads: &BTreeMap<NodeId, usize>, from: NodeId, to: NodeId) -> Result<(), Fault> {
     let load = |node: NodeId| loads.get(&node).copied().unwrap_or(0);
-    let (left, given) = (load(from), load(to));
+    let left = load(from);
+    let given = load(to);
     if given <= left { Ok(()) } else { Err(Fault::NoBenefit { from, left, to, given }) }
 }
 

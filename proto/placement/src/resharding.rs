@@ -38,7 +38,8 @@ fn part_counts(ranges: &[BucketRange], wanted: usize) -> Vec<u32> {
         let divisible = divisible.filter(|(_, (run, pieces))| u32::from(run.count()) > **pieces);
         // Compares the lengths of parts without fractions: a/b > c/d if a·d > c·b.
         let longest = divisible.reduce(|best, next| {
-            let (best_run, next_run) = (u32::from(best.1.0.count()), u32::from(next.1.0.count()));
+            let best_run = u32::from(best.1.0.count());
+            let next_run = u32::from(next.1.0.count());
             if next_run * *best.1.1 > best_run * *next.1.1 { next } else { best }
         });
         let Some((at, _)) = longest else { break };
@@ -157,7 +158,8 @@ mod tests {
             prop_assert_eq!(after.len(), expected);
             let all: Vec<u16> = after.iter().flat_map(|run| run.iter()).map(|bucket| bucket.0).collect();
             prop_assert_eq!(all, (0..buckets.get()).collect::<Vec<_>>());
-            let (longest, shortest) = (*lengths(&after).iter().max().unwrap(), *lengths(&after).iter().min().unwrap());
+            let longest = *lengths(&after).iter().max().unwrap();
+            let shortest = *lengths(&after).iter().min().unwrap();
             prop_assert!(longest <= 2 * shortest + 1, "{:?}", lengths(&after));
         }
 

@@ -49,7 +49,8 @@ impl FromStr for TimeSpan {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let bad = || BadTimeSpan(text.to_owned());
-        let (mut rest, mut total) = (text.trim(), 0_u64);
+        let mut rest = text.trim();
+        let mut total = 0_u64;
         loop {
             let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(bad)?);
             let (unit, next) =

@@ -212,7 +212,8 @@ impl From<BackupJob> for JobView {
 
 impl From<TableRestore> for RestoredState {
     fn from(table: TableRestore) -> Self {
-        let (source, left_out) = (table.source.unwrap_or_default(), non_empty(table.left_out));
+        let source = table.source.unwrap_or_default();
+        let left_out = non_empty(table.left_out);
         Self {
             cluster: id(&source.cluster),
             backup: source.backup,

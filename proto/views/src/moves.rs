@@ -145,7 +145,8 @@ impl From<MoveStatus> for MoveView {
             seconds_left: (copy.left_ms > 0).then(|| seconds(copy.left_ms)),
         });
         let entries_behind = status.entries_behind;
-        let (description, detail) = (status.line, status.detail);
+        let description = status.line;
+        let detail = status.detail;
         Self {
             id: status.id,
             partition,

@@ -159,7 +159,8 @@ pub struct NodeNames(BTreeMap<Bytes, String>);
 
 impl From<NodeStatus> for NodeView {
     fn from(status: NodeStatus) -> Self {
-        let (entry, load) = (status.entry.unwrap_or_default(), status.load.unwrap_or_default());
+        let entry = status.entry.unwrap_or_default();
+        let load = status.load.unwrap_or_default();
         let addresses = entry.addresses.unwrap_or_default();
         let security = status.security.unwrap_or_default();
         Self {

@@ -53,7 +53,8 @@ mod tests {
             let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
             line.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
         };
-        let (_lock, delay) = (OPTIONS.lock(), mi_option_get(PURGE_DELAY_OPTION));
+        let _lock = OPTIONS.lock();
+        let delay = mi_option_get(PURGE_DELAY_OPTION);
         mi_option_set(PURGE_DELAY_OPTION, 3_600_000);
         drop(black_box(vec![vec![1_u8; 1 << 20]; 64]));
         let before = resident_mib();

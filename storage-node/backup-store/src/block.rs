@@ -44,7 +44,8 @@ impl BlockHeader {
         let cut = |_| BlockError::Damaged("a block is cut off");
         let lengths = block.try_get_u64().map_err(cut)?;
         let checksum = block.try_get_u32().map_err(cut)?;
-        let (stored, plain) = ((lengths >> 32) as usize, (lengths & u64::from(u32::MAX)) as usize);
+        let stored = (lengths >> 32) as usize;
+        let plain = (lengths & u64::from(u32::MAX)) as usize;
         // Compression never makes a block longer, and encryption adds a tag.
         if plain > MAX_BYTES || stored > plain + TAG_BYTES {
             return Err(BlockError::Damaged("the length of a block is invalid"));

@@ -226,7 +226,8 @@ impl Catalog {
             return Err(BackupError::Store { action: "delete", path: "old files".to_owned(), why });
         }
         let mut manifests = self.manifests(self.ids().await?);
-        let (mut needed, mut unreadable) = (HashSet::new(), String::new());
+        let mut needed = HashSet::new();
+        let mut unreadable = String::new();
         while let Some((id, manifest)) = manifests.next().await {
             match manifest {
                 Ok(manifest) => {

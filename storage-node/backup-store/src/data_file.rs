@@ -109,7 +109,8 @@ impl DataFileEncoder {
         let footer = BackupFooter { file: Some(described), buckets };
         let footer = footer.encode_to_vec();
         file_format::end(&self.cipher, self.position(), &footer, &mut self.encoded);
-        let (bytes, footer_sha256) = (self.position(), sha256(&footer));
+        let bytes = self.position();
+        let footer_sha256 = sha256(&footer);
         (self.take(), BackupFile { bytes, footer_sha256, ..self.file })
     }
 

@@ -62,7 +62,8 @@ impl FileEnd {
         let ciphers = read_header(store, path, header)?;
 
         let mut trailer = tail.split_off((blocks_end - tail_start) as usize);
-        let (offset, checksum) = (trailer.get_u64(), trailer.get_u32());
+        let offset = trailer.get_u64();
+        let checksum = trailer.get_u32();
         if crc32c::crc32c(&offset.to_be_bytes()) != checksum || !(HEADER_BYTES..blocks_end).contains(&offset)
         {
             return Err(damaged("it is cut off, or its end is damaged"));
@@ -94,7 +95,8 @@ fn read_header(store: &Store, path: &str, mut header: Bytes) -> Result<Vec<FileC
         return Err(damaged("it is not a file of a backup"));
     }
     header.advance(MAGIC.len());
-    let (format, cipher) = (header.get_u8(), header.get_u8());
+    let format = header.get_u8();
+    let cipher = header.get_u8();
     if format > FORMAT {
         return Err(BackupError::Newer { path: store.name(path), found: format });
     }

@@ -118,9 +118,11 @@ impl IncrementLog {
 
     /// A binary search. If the condition holds for an increment, it must hold for all later ones.
     pub(crate) async fn search(&mut self, holds: Condition<'_>) -> Result<Boundary, BackupError> {
-        let (mut first, mut end) = (*self.numbers.start(), self.newest_number().saturating_add(1));
+        let mut first = *self.numbers.start();
+        let mut end = self.newest_number().saturating_add(1);
         // Most searches end at the newest increment.
-        let (mut middle, mut found) = (end - 1, Boundary::default());
+        let mut middle = end - 1;
+        let mut found = Boundary::default();
         while first < end {
             match self.readable(middle, end - 1).await? {
                 Some(increment) if holds(&increment) => {

@@ -59,8 +59,8 @@ pub fn continues(increment: &BackupIncrement, table: &BackupTable) -> bool {
     table.files.iter().all(|file| {
         let mut buckets = 0;
         let has_all_changes = runs_of(increment, file).all(|run| {
-            let (first, last) =
-                (run.first_bucket.max(file.first_bucket), run.last_bucket.min(file.last_bucket));
+            let first = run.first_bucket.max(file.first_bucket);
+            let last = run.last_bucket.min(file.last_bucket);
             buckets += count(first, last);
             run.complete_after <= file.revision && run.recovered_ms <= file.clock_ms
         });
@@ -81,7 +81,9 @@ fn runs_of<'a>(
     increment: &'a BackupIncrement,
     file: &BackupFile,
 ) -> impl Iterator<Item = &'a SavedHistory> + use<'a> {
-    let (table, first, last) = (file.table, file.first_bucket, file.last_bucket);
+    let table = file.table;
+    let first = file.first_bucket;
+    let last = file.last_bucket;
     let is_in_file =
         move |run: &&SavedHistory| run.table == table && run.first_bucket <= last && first <= run.last_bucket;
     increment.saved.iter().filter(is_in_file)
@@ -106,7 +108,8 @@ impl Catalog {
     /// missing: an interrupted deletion leaves old ones, and the store can lose some.
     pub(crate) async fn increments(&self) -> Result<Option<RangeInclusive<u64>>, BackupError> {
         let folders = self.numbered_folders(INCREMENTS).await?;
-        let (mut oldest, mut newest) = (None, None);
+        let mut oldest = None;
+        let mut newest = None;
         for folder in &folders {
             oldest = self.increments_in(*folder).await?.first().copied();
             if oldest.is_some() {

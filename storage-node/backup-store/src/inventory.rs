@@ -124,7 +124,8 @@ impl Inventory {
 
     /// The backups to delete. A damaged or unreadable backup never takes the place of an intact one.
     pub async fn expired(&self, keep: Retention, now_ms: u64) -> Result<Vec<&str>, BackupError> {
-        let (mut manifests, mut intact) = (self.catalog.manifests(self.ids.clone()), Vec::new());
+        let mut manifests = self.catalog.manifests(self.ids.clone());
+        let mut intact = Vec::new();
         while let Some((id, manifest)) = manifests.next().await {
             match manifest {
                 Ok(manifest) if self.damage_in(&manifest.tables).is_none() => intact.push(id),
@@ -132,7 +133,8 @@ impl Inventory {
                 _ => {}
             }
         }
-        let (mut expired, surplus) = (keep.expired(&self.ids, now_ms), keep.expired(&intact, now_ms));
+        let mut expired = keep.expired(&self.ids, now_ms);
+        let surplus = keep.expired(&intact, now_ms);
         // The other tables of a damaged backup may have no other copy, until there is a later intact one.
         let is_replaced = |id: &str| {
             intact.iter().all(|other| other != id) && intact.iter().any(|other| other.as_str() > id)

@@ -85,14 +85,16 @@ impl Inventory {
         let target = self.target(backup, to).await?;
         let ids = if target.to.is_empty() { vec![backup.to_owned()] } else { self.ids().to_vec() };
         // The backups with the name, and unreadable ones, which can have it.
-        let (mut manifests, mut found) = (self.catalog.manifests(ids), Vec::new());
+        let mut manifests = self.catalog.manifests(ids);
+        let mut found = Vec::new();
         while let Some((id, manifest)) = manifests.next().await {
             match manifest {
                 Ok(manifest) => found.extend(manifest.tables.iter().find_map(|table| {
                     let entry = table.entry.as_ref().filter(|entry| entry.name == name)?;
                     let size = describe_size(std::slice::from_ref(table));
-                    let (table, is_restored, time_ms) =
-                        (entry.table, entry.restored.is_some(), saved_ms(table));
+                    let time_ms = saved_ms(table);
+                    let table = entry.table;
+                    let is_restored = entry.restored.is_some();
                     Some((id.clone(), Some(SavedTable { table, is_restored, time_ms, size })))
                 })),
                 Err(error) if error.is_permanent() && id != backup => found.push((id, None)),
@@ -119,7 +121,9 @@ impl Inventory {
         ids.retain(|id| target.includes(id::started_ms(id).unwrap_or_default()));
         let (backup, metadata) = self.metadata_at(&ids, &target).await?;
         let dropped = |name: &str| format!("table {name} was left out, because it had been dropped");
-        let (mut tables, mut failures, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut failures = Vec::new();
+        let mut left_out = Vec::new();
         for saved in backup.tables.iter().filter_map(|table| table.entry.as_ref()) {
             if metadata.tables.iter().all(|table| table.table != saved.table) {
                 left_out.push(dropped(&saved.name));
@@ -151,7 +155,8 @@ impl Inventory {
 
     /// The last saved settings. Empty: they cannot be read.
     pub async fn newest_settings(&mut self) -> Result<ClusterSettings, BackupError> {
-        let (ids, target) = (self.ids().to_vec(), self.target("", LATEST).await?);
+        let ids = self.ids().to_vec();
+        let target = self.target("", LATEST).await?;
         match self.metadata_at(&ids, &target).await {
             Err(error) if error.is_permanent() => Ok(ClusterSettings::default()),
             metadata => Ok(metadata?.1.settings),
@@ -222,7 +227,8 @@ impl Inventory {
         ids: &[String],
         target: &Target,
     ) -> Result<NearestStates, BackupError> {
-        let (mut states, mut damaged) = (NearestStates::default(), None);
+        let mut states = NearestStates::default();
+        let mut damaged = None;
         for id in ids {
             let started_ms = id::started_ms(id).unwrap_or_default();
             let backup = match self.manifest(id).await? {
@@ -355,9 +361,11 @@ impl Target {
 
 impl TablePlan {
     fn new(backup: &BackupManifest, table: &BackupTable, chain: &Chain, target: &Target) -> Self {
-        let (saved, last) = (table.entry.clone().unwrap_or_default(), chain.last.as_deref());
+        let saved = table.entry.clone().unwrap_or_default();
+        let last = chain.last.as_deref();
         let clocks = last.into_iter().flat_map(|last| runs(last, table)).map(|(_, run)| run.clock_ms);
-        let (complete_ms, newest_ms) = (complete_until(last, table), clocks.fold(saved_ms(table), u64::max));
+        let complete_ms = complete_until(last, table);
+        let newest_ms = clocks.fold(saved_ms(table), u64::max);
         let reached_ms = complete_ms.max(saved_ms(table));
         let is_at_mark = |mark: &Arc<BackupIncrement>| {
             last.is_some_and(|last| last.number == mark.number && follows(last, table))

@@ -49,7 +49,9 @@ impl Retention {
         let started = ids.iter().filter_map(|id| Some((id.as_str(), id::started_ms(id)?)));
         let past = started.filter(|(_, started_ms)| *started_ms <= now_ms);
         let mut selected = self.0.map(|count| (count, None));
-        let (mut expired, mut automatic, mut next_other_ms) = (Vec::new(), 0, now_ms);
+        let mut expired = Vec::new();
+        let mut automatic = 0;
+        let mut next_other_ms = now_ms;
         for (rank, (id, started_ms)) in (0..).zip(past) {
             if id::is_automatic(id) {
                 automatic += 1;
@@ -153,7 +155,8 @@ mod tests {
             steps in proptest::collection::vec((any::<bool>(), -50_i64..500), 1..100),
         ) {
             let retention = Retention(counts.map(|count| u32::from(count % 5)));
-            let (mut now_ms, mut ids) = (500_000 * HOUR_MS, Vec::new());
+            let mut now_ms = 500_000 * HOUR_MS;
+            let mut ids = Vec::new();
             for (number, (is_good, hours)) in (0..).zip(steps) {
                 now_ms = now_ms.saturating_add_signed(hours * HOUR_MS.cast_signed());
                 if is_good {

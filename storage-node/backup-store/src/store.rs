@@ -364,7 +364,8 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     while let Some(cause) = innermost.source() {
         innermost = cause;
     }
-    let (mut text, cause) = (error.to_string(), innermost.to_string());
+    let mut text = error.to_string();
+    let cause = innermost.to_string();
     if !text.contains(&cause) {
         text = format!("{text}: {cause}");
     }
@@ -397,7 +398,8 @@ mod tests {
     fn all_nodes_need_the_same_key() {
         let store = Store::with_objects(Arc::new(InMemory::new()));
         let with_key = |text: &str| store.with_key(EncryptionKey::parse(text.repeat(32).as_bytes()));
-        let (one, other) = (with_key("0a"), with_key("1b"));
+        let one = with_key("0a");
+        let other = with_key("1b");
         for (known, node, problem) in [
             (&one, &store, "has no `encryption_key`"),
             (&store, &one, "metadata leader has none"),

@@ -23,7 +23,8 @@ fn key(byte: u8) -> Option<EncryptionKey> {
 }
 
 fn item(key: &str, value: impl Into<Bytes>, content: ContentKind) -> Item {
-    let (key, value) = (Bytes::copy_from_slice(key.as_bytes()), value.into());
+    let key = Bytes::copy_from_slice(key.as_bytes());
+    let value = value.into();
     Item { key, value, version: 7, content: content.into(), ..Item::default() }
 }
 
@@ -125,7 +126,8 @@ async fn a_missing_or_changed_item_is_a_difference() {
 async fn tree_nodes_are_counted_apart_from_items_and_read_from_any_position() {
     let (_, catalog) = in_memory();
     let tree_node = |number| (0, Item::backup_tree_node("a".into(), number, vec![7; 700 << 10].into()));
-    let (list, text) = (item("a", "root", ContentKind::List), item("b", "text", ContentKind::Text));
+    let list = item("a", "root", ContentKind::List);
+    let text = item("b", "text", ContentKind::Text);
     let items = vec![(0, list), tree_node(1), tree_node(2), tree_node(5), (0, text)];
     let file = write(&catalog, "one", &items).await;
     assert_eq!(file.items, 2);
@@ -133,7 +135,8 @@ async fn tree_nodes_are_counted_apart_from_items_and_read_from_any_position() {
 
     let reader = DataFileReader::open(catalog.store(), &file).await.unwrap();
     let bucket = &reader.buckets()[0];
-    let (mut blocks, mut rest) = (reader.read(bucket, Some(("a".into(), 1))), Vec::new());
+    let mut blocks = reader.read(bucket, Some(("a".into(), 1)));
+    let mut rest = Vec::new();
     while let Some(block) = blocks.next().await.unwrap() {
         rest.extend(block.iter().map(Item::backup_tree_node_number));
     }
@@ -365,7 +368,8 @@ async fn a_deposed_leader_does_not_delete_the_files_of_a_later_backup() {
 async fn after_a_change_of_the_key_old_backups_stay_and_others_are_deleted() {
     let store = Store::with_objects(Arc::new(InMemory::new()));
     let [old, new] = [1, 2].map(|byte| catalog(store.with_key(key(byte))));
-    let (kept, expired) = (write(&old, "1", &samples()).await, write(&new, "2", &samples()).await);
+    let kept = write(&old, "1", &samples()).await;
+    let expired = write(&new, "2", &samples()).await;
     back_up(&old, "1", vec![kept.clone()]).await;
     back_up(&new, "2", vec![expired.clone()]).await;
     back_up(&new, "3", Vec::new()).await;

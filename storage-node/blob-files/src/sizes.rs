@@ -33,7 +33,8 @@ pub fn sizes(db: &DB) -> Option<Vec<(Vec<u8>, u64)>> {
     let mut encoded = Vec::<u8>::new();
     // SAFETY: all pointers are valid during the call, and C++ keeps none.
     unsafe { trilith_blob_sizes(db.as_raw_ptr(), append, (&raw mut encoded).cast()) }.then_some(())?;
-    let (mut rest, mut samples) = (&encoded[..], Vec::new());
+    let mut rest = &encoded[..];
+    let mut samples = Vec::new();
     while let Some(length) = rest.split_off_first() {
         let key = rest.split_off(..usize::from(*length))?.to_vec();
         samples.push((key, u64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?)));

@@ -136,7 +136,9 @@ fn setbit(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn bitfield(context: &mut Context<'_>, words: &[Bytes], may_write: bool) -> Result<Reply> {
-    let (mut operations, mut overflow, mut words_left) = (Vec::new(), Overflow::Wrap, rest(words, 2));
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
+    let mut words_left = rest(words, 2);
     while !words_left.is_empty() {
         words_left = match words_left {
             [name, kind, offset, others @ ..] if is(name, "GET") => {
@@ -253,14 +255,16 @@ fn bit_range(value: &[u8], start: i64, end: i64, bits_per_unit: usize) -> Range<
 /// The bytes that have these bits, with their indexes. Only those with the wanted value are set.
 fn bytes_within(value: &[u8], bits: Range<usize>, wanted: bool) -> impl Iterator<Item = (usize, u8)> {
     value.iter().enumerate().take(bits.end.div_ceil(8)).skip(bits.start / 8).map(move |(index, byte)| {
-        let (before, after) =
-            (bits.start.saturating_sub(index * 8), (index * 8 + 8).saturating_sub(bits.end));
+        let before = bits.start.saturating_sub(index * 8);
+        let after = (index * 8 + 8).saturating_sub(bits.end);
         (index, (if wanted { *byte } else { !*byte }) & (0xFF >> before) & (0xFF << after))
     })
 }
 
 fn bitop(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (name, target, sources) = (word(words, 1), word(words, 2), rest(words, 3));
+    let name = word(words, 1);
+    let target = word(words, 2);
+    let sources = rest(words, 3);
     let combine: fn(u8, u8) -> u8 = match name.to_ascii_uppercase().as_slice() {
         b"AND" => |one, other| one & other,
         b"OR" => |one, other| one | other,

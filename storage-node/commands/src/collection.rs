@@ -57,8 +57,8 @@ impl Header {
     /// Reads the header from the value of a collection's item.
     pub fn of(value: &[u8]) -> Option<Self> {
         let (tree_node_count, rest) = value.split_first_chunk()?;
-        let (tree_node_count, length) =
-            (u64::from_be_bytes(*tree_node_count), u64::from_be_bytes(*rest.first_chunk()?));
+        let tree_node_count = u64::from_be_bytes(*tree_node_count);
+        let length = u64::from_be_bytes(*rest.first_chunk()?);
         (tree_node_count <= MAX_TREE_NODE_COUNT).then_some(Self { tree_node_count, length })
     }
 }
@@ -91,7 +91,8 @@ impl Collection {
 
     /// An empty collection. When it is saved, it replaces any value of the key.
     pub fn new(context: &Context<'_>, key: &Bytes, kind: Kind) -> Self {
-        let (expires_at_ms, tree_nodes) = (context.default_expiry_ms(), TreeNodes::new(key, 0));
+        let expires_at_ms = context.default_expiry_ms();
+        let tree_nodes = TreeNodes::new(key, 0);
         Self {
             kind,
             expires_at_ms,
@@ -108,7 +109,8 @@ impl Collection {
         let decode = || {
             let tree_nodes = TreeNodes::new(key, Header::of(&item.value)?.tree_node_count);
             let mut rest = item.value.slice(HEADER_BYTES..);
-            let (metadata, mut roots) = (take_block(&mut rest)?, Vec::new());
+            let metadata = take_block(&mut rest)?;
+            let mut roots = Vec::new();
             while !rest.is_empty() {
                 roots.push(TreeNode::decode(take_block(&mut rest)?)?);
             }

@@ -30,7 +30,8 @@ impl Unit {
 
     /// Parses a time, which may be in the past, to milliseconds since 1970.
     pub fn parse(self, context: &Context<'_>, word: &[u8], command: &[u8]) -> Result<i64> {
-        let (time, now_ms) = (integer(word)?, context.store.now_ms() as i64);
+        let time = integer(word)?;
+        let now_ms = context.store.now_ms() as i64;
         let time_ms = match self {
             Self::Seconds => time.checked_mul(1000).and_then(|ms| ms.checked_add(now_ms)),
             Self::Milliseconds => time.checked_add(now_ms),

@@ -171,7 +171,8 @@ fn match_class(pattern: &[u8], begin: usize, byte: u8) -> (bool, usize) {
                 at += 2;
             }
             (Some(first), Some(b'-'), Some(last)) => {
-                let (low, high) = (first.min(last), first.max(last));
+                let low = first.min(last);
+                let high = first.max(last);
                 found |= (*low..=*high).contains(&byte);
                 at += 3;
             }

@@ -166,8 +166,10 @@ fn hrandfield(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn hset(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (pairs, mut hash) = (pairs(words, 2)?, open(context, words)?);
-    let (length_before, mut is_changed) = (hash.len(), false);
+    let pairs = pairs(words, 2)?;
+    let mut hash = open(context, words)?;
+    let length_before = hash.len();
+    let mut is_changed = false;
     for [field, value] in pairs {
         is_changed |= put(context, &mut hash, field, value)?;
     }
@@ -188,7 +190,8 @@ fn hsetnx(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn hincrby(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (increment, mut hash) = (integer(word(words, 3))?, open(context, words)?);
+    let increment = integer(word(words, 3))?;
+    let mut hash = open(context, words)?;
     let value = get(context, &mut hash, word(words, 2))?;
     let sum = values::add_integer(value.as_deref(), increment).map_err(counter_error)?;
     put_and_save(context, "hincrby", hash, words, sum.to_string().as_bytes())?;

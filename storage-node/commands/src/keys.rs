@@ -74,8 +74,8 @@ fn ttl(context: &mut Context<'_>, words: &[Bytes], unit: Unit) -> Result<Reply> 
         Some(Item { expires_at_ms: 0, .. }) => return Ok(Reply::Integer(-1)),
         Some(item) => item.expires_at_ms,
     };
-    let (ttl_ms, rounded) =
-        (time_ms.saturating_sub(context.store.now_ms()), |ms: u64| ms.saturating_add(500) / 1000);
+    let ttl_ms = time_ms.saturating_sub(context.store.now_ms());
+    let rounded = |ms: u64| ms.saturating_add(500) / 1000;
     Ok(Reply::length(match unit {
         Unit::Seconds => rounded(ttl_ms),
         Unit::Milliseconds => ttl_ms,
@@ -85,7 +85,8 @@ fn ttl(context: &mut Context<'_>, words: &[Bytes], unit: Unit) -> Result<Reply> 
 }
 
 fn expire(context: &mut Context<'_>, words: &[Bytes], unit: Unit) -> Result<Reply> {
-    let (conditions, options) = (["NX", "XX", "GT", "LT"], rest(words, 3));
+    let conditions = ["NX", "XX", "GT", "LT"];
+    let options = rest(words, 3);
     if let Some(option) = options.iter().find(|option| !conditions.iter().any(|name| is(option, name))) {
         let option = option.strip_suffix(b"\r\n").unwrap_or(option);
         return Err(Error::Rejected(Reply::RawError([b"ERR Unsupported option ", option].concat().into())));
@@ -118,7 +119,8 @@ fn persist(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn rename(context: &mut Context<'_>, words: &[Bytes], replaces: bool) -> Result<Reply> {
-    let (source, target) = (word(words, 1), word(words, 2));
+    let source = word(words, 1);
+    let target = word(words, 2);
     let item = context.store.get(source)?.ok_or_else(|| Error::new("no such key"))?;
     if source == target || !replaces && context.store.get(target)?.is_some() {
         return Ok(Reply::Integer(0));
@@ -136,8 +138,10 @@ fn rename(context: &mut Context<'_>, words: &[Bytes], replaces: bool) -> Result<
 }
 
 fn copy(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (source, target) = (word(words, 1), word(words, 2));
-    let (mut replaces, mut options) = (false, rest(words, 3).iter());
+    let source = word(words, 1);
+    let target = word(words, 2);
+    let mut replaces = false;
+    let mut options = rest(words, 3).iter();
     while let Some(option) = options.next() {
         if is(option, "REPLACE") {
             replaces = true;
@@ -184,7 +188,8 @@ fn header_of(item: &Item) -> Header {
 fn memory_usage(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let key = word(words, 2);
     let Some(item) = context.store.get(key)? else { return Ok(Reply::Null) };
-    let (header, mut bytes) = (header_of(&item), key.len() + item.value.len() + ITEM_OVERHEAD_BYTES);
+    let header = header_of(&item);
+    let mut bytes = key.len() + item.value.len() + ITEM_OVERHEAD_BYTES;
     if header.tree_node_count > 0 {
         let mut collection = Collection::of_item(context, key, item)?;
         let sample = collection.tree(context, 0).range(0..SAMPLED_ELEMENTS, false)?;

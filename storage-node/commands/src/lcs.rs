@@ -10,8 +10,12 @@ pub(crate) const COMMANDS: &[Command] = &[Command::new("lcs", -3, Access::Read, 
 
 /// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]
 fn lcs(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (first, second) = (string(context, word(words, 1))?, string(context, word(words, 2))?);
-    let (mut only_length, mut has_ranges, mut with_lengths, mut min_length) = (false, false, false, 0);
+    let first = string(context, word(words, 1))?;
+    let second = string(context, word(words, 2))?;
+    let mut only_length = false;
+    let mut has_ranges = false;
+    let mut with_lengths = false;
+    let mut min_length = 0;
     let mut options = rest(words, 3).iter();
     while let Some(option) = options.next() {
         match () {
@@ -38,7 +42,8 @@ fn lcs(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     }
     let runs = positions.chunk_by(|later, earlier| *later == (earlier.0 + 1, earlier.1 + 1));
     let matches = runs.filter(|run| run.len() >= min_length).filter_map(|run| {
-        let (start, length) = (run.last()?, run.len());
+        let start = run.last()?;
+        let length = run.len();
         let range = |start: usize| Reply::Array(vec![Reply::count(start), Reply::count(start + length - 1)]);
         let mut fields = vec![range(start.0), range(start.1)];
         fields.extend(with_lengths.then_some(Reply::count(length)));
@@ -79,7 +84,9 @@ fn common_positions(context: &mut Context<'_>, first: &[u8], second: &[u8]) -> R
             table.push(cell);
         }
     }
-    let (mut positions, mut row, mut column) = (Vec::new(), first.len(), second.len());
+    let mut positions = Vec::new();
+    let mut row = first.len();
+    let mut column = second.len();
     while row > 0 && column > 0 {
         if first.get(row - 1) == second.get(column - 1) {
             (row, column) = (row - 1, column - 1);

@@ -89,7 +89,8 @@ impl<'w> MultiPop<'w> {
         let key_count = at_least(word(words, 0), 1, "numkeys should be greater than 0")?;
         let (keys, options) =
             rest(words, 1).split_at_checked(key_count as usize).ok_or_else(Error::syntax)?;
-        let (end, mut count) = (End::parse(word(options, 0))?, None);
+        let end = End::parse(word(options, 0))?;
+        let mut count = None;
         for option in rest(options, 1).chunks(2) {
             match option {
                 [name, number] if is(name, "COUNT") && count.is_none() => {
@@ -202,7 +203,8 @@ fn brpop(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn blocking_pop(context: &mut Context<'_>, words: &[Bytes], end: End) -> Result<Reply> {
-    let (timeout, keys) = (last_as_timeout(words)?, words.get(1..words.len() - 1).unwrap_or_default());
+    let timeout = last_as_timeout(words)?;
+    let keys = words.get(1..words.len() - 1).unwrap_or_default();
     match (MultiPop { keys, end, count: 1 }).run(context)? {
         Some((key, elements)) => Ok(Reply::Array([key].into_iter().chain(elements).collect())),
         None => context.block(timeout, words, Reply::NullArray),
@@ -234,7 +236,8 @@ fn lmove(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn blmove(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (from, to) = (End::parse(word(words, 3))?, End::parse(word(words, 4))?);
+    let from = End::parse(word(words, 3))?;
+    let to = End::parse(word(words, 4))?;
     move_element(context, words, from, to, last_as_timeout(words)?)
 }
 
@@ -279,7 +282,8 @@ fn lindex(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn lrange(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (start, stop) = (integer(word(words, 2))?, integer(word(words, 3))?);
+    let start = integer(word(words, 2))?;
+    let stop = integer(word(words, 3))?;
     let mut list = open(context, word(words, 1))?;
     let ranks = rank_range(start, stop, list.len());
     let entries = list.tree(context, 0).range(ranks, false)?;
@@ -287,7 +291,9 @@ fn lrange(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn lpos(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (mut first_match, mut count, mut max_length) = (1, None, 0);
+    let mut first_match = 1;
+    let mut count = None;
+    let mut max_length = 0;
     for option in rest(words, 3).chunks(2) {
         match option {
             [name, number] if is(name, "RANK") => first_match = negatable(number)?,
@@ -308,7 +314,8 @@ fn lpos(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     }
     let mut list = open(context, word(words, 1))?;
     let searched = (End::of_sign(first_match), if max_length == 0 { u64::MAX } else { max_length });
-    let (mut matches, mut ranks) = (0, Vec::new());
+    let mut matches = 0;
+    let mut ranks = Vec::new();
     find(context, &mut list, word(words, 2), searched, |context, rank| {
         matches += 1;
         if matches < first_match.unsigned_abs() {
@@ -343,7 +350,8 @@ fn linsert(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     if !is_after && !is(word(words, 2), "BEFORE") {
         return Err(Error::syntax());
     }
-    let (mut list, mut pivot) = (open(context, word(words, 1))?, None);
+    let mut list = open(context, word(words, 1))?;
+    let mut pivot = None;
     find(context, &mut list, word(words, 3), (Left, u64::MAX), |_, rank| {
         pivot = Some(rank);
         Ok(ControlFlow::Break(()))
@@ -356,7 +364,8 @@ fn linsert(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn lrem(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (count, mut list) = (integer(word(words, 2))?, open(context, word(words, 1))?);
+    let count = integer(word(words, 2))?;
+    let mut list = open(context, word(words, 1))?;
     let mut ranks = Vec::new();
     find(context, &mut list, word(words, 3), (End::of_sign(count), u64::MAX), |context, rank| {
         context.hold(0)?;
@@ -380,9 +389,11 @@ fn lrem(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn ltrim(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (start, stop) = (integer(word(words, 2))?, integer(word(words, 3))?);
+    let start = integer(word(words, 2))?;
+    let stop = integer(word(words, 3))?;
     let mut list = open(context, word(words, 1))?;
-    let (length, kept) = (list.len(), rank_range(start, stop, list.len()));
+    let length = list.len();
+    let kept = rank_range(start, stop, list.len());
     if kept != (0..length) {
         let mut tree = list.tree(context, 0);
         tree.remove_range(kept.end..length)?;

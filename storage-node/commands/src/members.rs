@@ -55,7 +55,8 @@ pub(crate) fn sort_if_small(kind: Kind, entries: &mut [Entry]) {
 
 /// Runs HDEL or SREM.
 pub(crate) fn remove(context: &mut Context<'_>, words: &[Bytes], kind: Kind) -> Result<Reply> {
-    let (mut collection, mut removed) = (Collection::open(context, word(words, 1), kind)?, 0);
+    let mut collection = Collection::open(context, word(words, 1), kind)?;
+    let mut removed = 0;
     for member in rest(words, 2) {
         removed += i64::from(collection.tree(context, 0).remove(&key_of(member))?.is_some());
     }
@@ -75,7 +76,9 @@ pub(crate) fn scan(
     let cursor = std::str::from_utf8(word(words, 2)).ok().and_then(|cursor| cursor.parse::<u64>().ok());
     let cursor = cursor.ok_or_else(|| Error::new("invalid cursor"))?;
     let mut collection = Collection::open(context, word(words, 1), kind)?;
-    let (mut pattern, mut count, mut with_values) = (None, DEFAULT_SCAN_COUNT, true);
+    let mut pattern = None;
+    let mut count = DEFAULT_SCAN_COUNT;
+    let mut with_values = true;
     // Redis ignores the options if the key does not exist.
     let mut options = if collection.exists() { rest(words, 3) } else { &[] }.iter();
     while let Some(option) = options.next() {
@@ -118,7 +121,8 @@ pub(crate) fn random_entries(
         return all_entries(context, collection);
     }
     // A Fisher-Yates shuffle of the ranks, which stores only those that have moved.
-    let (mut entries, mut moved) = (Vec::new(), HashMap::new());
+    let mut entries = Vec::new();
+    let mut moved = HashMap::new();
     for drawn in 0..count.unsigned_abs() {
         let rank = if count < 0 {
             context.random_below(length)
@@ -141,12 +145,15 @@ fn scan_page(
     cursor: u64,
     count: u64,
 ) -> Result<(u64, Vec<Entry>)> {
-    let (length, first_hash) = (collection.len(), cursor.saturating_sub(1).to_be_bytes());
+    let length = collection.len();
+    let first_hash = cursor.saturating_sub(1).to_be_bytes();
     let (overflow, first_hash) = first_hash.split_at(size_of::<u64>() - HASH_BYTES);
     let count = if length <= MAX_SMALL_MEMBERS { length } else { count };
     let mut tree = collection.tree(context, 0);
     let first = if overflow.iter().all(|byte| *byte == 0) { tree.rank(first_hash)? } else { length };
-    let (mut next_cursor, mut entries, mut bytes) = (0, Vec::<Entry>::new(), 0);
+    let mut next_cursor = 0;
+    let mut entries = Vec::<Entry>::new();
+    let mut bytes = 0;
     tree.scan(first..length, false, |context, (key, value)| {
         let is_full = entries.len() as u64 >= count || bytes >= MAX_SCAN_PAGE_BYTES;
         if is_full && entries.last().is_some_and(|(last, _)| hash_of(last) != hash_of(key)) {

@@ -32,7 +32,8 @@ pub struct MemoryStore {
 impl MemoryStore {
     /// An environment with all rights and the default limits.
     pub fn environment(scripts: Option<&dyn ScriptEngine>) -> Environment<'_> {
-        let (readable, writable) = (&ALL_KEYS[..], &ALL_KEYS[..]);
+        let readable = &ALL_KEYS[..];
+        let writable = &ALL_KEYS[..];
         Environment {
             database: Some(0),
             max_value_bytes: 8 << 20,

@@ -66,7 +66,8 @@ fn replies_of(entries: &[Entry]) -> Vec<Reply> {
 }
 
 fn sadd(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (mut set, mut added) = (open(context, word(words, 1))?, 0);
+    let mut set = open(context, word(words, 1))?;
+    let mut added = 0;
     for member in rest(words, 2) {
         added += i64::from(add(context, &mut set, key_of(member))?);
     }
@@ -101,7 +102,8 @@ fn smove(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     if !source.exists() {
         return Ok(Reply::Integer(0));
     }
-    let (mut target, key) = (open(context, word(words, 2))?, key_of(word(words, 3)));
+    let mut target = open(context, word(words, 2))?;
+    let key = key_of(word(words, 3));
     let is_found = source.tree(context, 0).remove(&key)?.is_some();
     if is_found && word(words, 1) != word(words, 2) {
         source.save_as("srem", context)?;
@@ -162,7 +164,8 @@ fn sintercard(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let parts = rest(words, 2).split_at_checked(key_count as usize);
     let (keys, options) =
         parts.ok_or_else(|| Error::new("Number of keys can't be greater than number of args"))?;
-    let (mut limit, mut count) = (0, 0);
+    let mut limit = 0;
+    let mut count = 0;
     for option in options.chunks(2) {
         match option {
             [name, number] if is(name, "LIMIT") => limit = at_least(number, 0, "LIMIT can't be negative")?,

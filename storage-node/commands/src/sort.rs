@@ -82,7 +82,8 @@ fn sort(context: &mut Context<'_>, words: &[Bytes], may_store: bool) -> Result<R
     let Some(target) = options.target else {
         return Ok(Reply::Array(values.into_iter().map(Reply::optional).collect()));
     };
-    let (mut list, length) = (Collection::new(context, target, Kind::List), values.len());
+    let mut list = Collection::new(context, target, Kind::List);
+    let length = values.len();
     for (rank, value) in (0..).zip(values) {
         list.tree(context, 0).insert_at(rank, value.unwrap_or_default())?;
     }

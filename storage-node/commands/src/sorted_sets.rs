@@ -76,7 +76,8 @@ impl End {
     /// At most `count` of these ranks, after skipping `offset` from this end.
     fn take(self, ranks: Range<u64>, offset: u64, count: u64) -> Range<u64> {
         let available = ranks.end - ranks.start;
-        let (near, far) = (offset.min(available), offset.saturating_add(count).min(available));
+        let near = offset.min(available);
+        let far = offset.saturating_add(count).min(available);
         match self {
             Self::Min => ranks.start + near..ranks.start + far,
             Self::Max => ranks.end - far..ranks.end - near,
@@ -110,7 +111,9 @@ fn add(context: &mut Context<'_>, words: &[Bytes], increments: bool) -> Result<R
     let scores = pairs.iter().map(|[score, _]| float(score)).collect::<Result<Vec<_>>>()?;
 
     let mut set = SortedSet::open(context, word(words, 1))?;
-    let (mut added, mut updated, mut last_score) = (0, 0, None);
+    let mut added = 0;
+    let mut updated = 0;
+    let mut last_score = None;
     for ([_, member], mut score) in pairs.iter().zip(scores) {
         let before = set.score(context, member)?;
         if if before.is_some() { only_new } else { only_existing } {
@@ -167,7 +170,8 @@ fn zmscore(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn rank(context: &mut Context<'_>, words: &[Bytes], from: End) -> Result<Reply> {
-    let (mut set, member) = (SortedSet::open(context, word(words, 1))?, word(words, 2));
+    let mut set = SortedSet::open(context, word(words, 1))?;
+    let member = word(words, 2);
     let Some(score) = set.score(context, member)? else { return Ok(Reply::Null) };
     let rank = set.rank(context, score, member)?;
     Ok(Reply::length(if from == End::Min { rank } else { set.len().saturating_sub(rank + 1) }))

@@ -141,7 +141,9 @@ fn xtrim(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 fn xsetid(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let too_small =
         |than: &str| Err(Error::new(format!("The ID specified in XSETID is smaller than {than}")));
-    let (id, mut entries_added, mut max_deleted_id) = (Id::parse(word(words, 2))?, None, Id::MIN);
+    let id = Id::parse(word(words, 2))?;
+    let mut entries_added = None;
+    let mut max_deleted_id = Id::MIN;
     for option in rest(words, 3).chunks(2) {
         match option {
             [name, count] if is(name, "ENTRIESADDED") => {
@@ -251,7 +253,8 @@ fn help_reply(lines: &[&'static str]) -> Reply {
 
 /// The error for a known subcommand with invalid options.
 fn subcommand_syntax_error(words: &[Bytes]) -> Error {
-    let (command, subcommand) = (text(word(words, 0)).to_uppercase(), text(word(words, 1)));
+    let command = text(word(words, 0)).to_uppercase();
+    let subcommand = text(word(words, 1));
     Error::new(format!(
         "unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
     ))

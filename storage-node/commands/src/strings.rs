@@ -55,7 +55,8 @@ enum Expiry<'w> {
 impl<'w> Options<'w> {
     /// As in Redis, an option may be repeated, and then the last one counts.
     fn parse(words: &'w [Bytes], is_getex: bool) -> Result<Self> {
-        let (mut options, mut words) = (Self::default(), words.iter());
+        let mut options = Self::default();
+        let mut words = words.iter();
         while let Some(option) = words.next() {
             match (Unit::of_option(option), options.expiry) {
                 (Some(unit), Some(Expiry::Time(other, _))) if unit != other => return Err(Error::syntax()),
@@ -124,7 +125,8 @@ fn mget(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 }
 
 fn getrange(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (start, end) = (integer(word(words, 2))?, integer(word(words, 3))?);
+    let start = integer(word(words, 2))?;
+    let end = integer(word(words, 3))?;
     let item = context.item_of(word(words, 1), Kind::String)?;
     let value = touched_value(context, word(words, 1), item)?.unwrap_or_default();
     let range = if end < start && start < 0 { 0..0 } else { index_range(start, end, value.len()) };
@@ -202,7 +204,8 @@ fn replace(
     value: &Bytes,
     options: &Options<'_>,
 ) -> Result<Reply> {
-    let (key, keeps_ttl) = (word(words, 1), matches!(options.expiry, Some(Expiry::Keep)));
+    let key = word(words, 1);
+    let keeps_ttl = matches!(options.expiry, Some(Expiry::Keep));
     let expires_at_ms = match options.expiry {
         Some(Expiry::Time(unit, time)) => unit.parse_positive(context, time, word(words, 0))?,
         _ => context.default_expiry_ms(),
@@ -285,7 +288,8 @@ fn append(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 fn setrange(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let offset =
         usize::try_from(integer(word(words, 2))?).map_err(|_| Error::new("offset is out of range"))?;
-    let (current, part) = (context.item_of(word(words, 1), Kind::String)?, word(words, 3));
+    let current = context.item_of(word(words, 1), Kind::String)?;
+    let part = word(words, 3);
     if part.is_empty() {
         return Ok(Reply::count(value_of(current.as_ref()).len()));
     }

@@ -32,7 +32,8 @@ pub(crate) fn check_in(store: &mut MemoryStore, environment: Environment<'_>, tr
 
 /// Runs a command. Returns the names of its reads, writes and touches of items.
 pub(crate) fn calls_of(store: &mut MemoryStore, command: &str) -> String {
-    let (mut store, words) = (RecordingStore { store, calls: Vec::new() }, words_of(command));
+    let mut store = RecordingStore { store, calls: Vec::new() };
+    let words = words_of(command);
     let mut context = Context::new(&mut store, MemoryStore::environment(None), 0);
     drop(context.run(crate::find(&words[0]).unwrap(), &words));
     store.calls.join(" ")

@@ -50,7 +50,8 @@ struct ImportOptions {
 fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let key = word(words, 1);
     let Some(item) = context.store.get(key)? else { return Ok(Reply::Null) };
-    let (kind, expires_at_ms) = (item.kind, item.expires_at_ms);
+    let kind = item.kind;
+    let expires_at_ms = item.expires_at_ms;
     if kind == Kind::String {
         return Err(Error::wrong_type());
     }
@@ -58,7 +59,9 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let mut collection = Collection::of_item(context, key, item)?;
     let (first_tree, mut from) =
         word(words, 2).split_first().map_or((0, &[][..]), |(tree, from)| (*tree, from));
-    let (mut elements, mut bytes, mut cursor) = (Vec::new(), 0, Vec::new());
+    let mut elements = Vec::new();
+    let mut bytes = 0;
+    let mut cursor = Vec::new();
     for number in first_tree..exported_trees(kind) {
         let mut tree = collection.tree(context, number.into());
         let mut rank = match kind {
@@ -147,7 +150,8 @@ fn reply_of(element: Element) -> Reply {
 fn import_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let key = word(words, 1);
     let kind = KINDS.into_iter().find(|kind| is(word(words, 2), kind.name())).ok_or_else(Error::syntax)?;
-    let (id, part) = (non_negative(word(words, 3))?, non_negative(word(words, 4))?);
+    let id = non_negative(word(words, 3))?;
+    let part = non_negative(word(words, 4))?;
     let (options, elements) = parse_options(context, rest(words, 5))?;
     let elements = split_elements(elements)?;
     let waiting_for = |part: u64| INCOMPLETE_MS.start + u64::from(id.wrapping_add(part) as u32);

@@ -59,7 +59,8 @@ fn records_have_their_own_keystream() {
         cipher.encrypt_record(&mut record).unwrap();
         record
     };
-    let (one, other) = (encrypt(), encrypt());
+    let one = encrypt();
+    let other = encrypt();
     assert_ne!(one[NONCE_BYTES..], other[NONCE_BYTES..]);
     assert_eq!(cipher.decrypt_record(&one).unwrap(), MARK);
     assert_eq!(cipher.decrypt_record(&one[..NONCE_BYTES - 1]), None);
@@ -84,7 +85,8 @@ fn a_file_is_encrypted_and_can_be_read() {
 #[test]
 fn a_plain_file_is_rejected_unless_it_has_no_contents() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, cipher) = (folder.path().join("file"), cipher());
+    let path = folder.path().join("file");
+    let cipher = cipher();
     for (length, is_valid) in [(0, true), (10, true), (4096, true), (4097, false)] {
         fs::write(&path, vec![0; length]).unwrap();
         let opened = DataFile::open(&path, Some(&cipher));
@@ -140,7 +142,8 @@ fn fill(folder: &Path, options: &Options) {
 
 #[test]
 fn a_database_has_no_plain_data_in_any_file() {
-    let (plain, encrypted) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let plain = tempfile::tempdir().unwrap();
+    let encrypted = tempfile::tempdir().unwrap();
     let mut options = Options::default();
     options.create_if_missing(true);
     options.set_compression_type(rocksdb::DBCompressionType::None);

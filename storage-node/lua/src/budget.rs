@@ -35,7 +35,8 @@ pub struct Budget {
 
 impl Budget {
     pub fn new(clock: Clock) -> Self {
-        let (deadline_us, steps_left) = (u64::MAX.into(), MAX_STEPS.into());
+        let deadline_us = u64::MAX.into();
+        let steps_left = MAX_STEPS.into();
         Self {
             clock,
             deadline_us,

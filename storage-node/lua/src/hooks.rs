@@ -37,7 +37,8 @@ pub fn install(lua: &Lua, budget: &Arc<Budget>) -> Result<()> {
     }
     let globals = lua.globals();
     BASE_FUNCTIONS.split(' ').try_for_each(|name| wrap(lua, &globals, name))?;
-    let (pairs, next): (Function, Function) = (globals.raw_get("pairs")?, globals.raw_get("next")?);
+    let pairs: Function = globals.raw_get("pairs")?;
+    let next: Function = globals.raw_get("next")?;
     // SAFETY: These are the only values on the stack. The upvalue of `pairs` is the function that it returns.
     unsafe { lua.exec_raw::<()>((pairs, next), |state| _ = ffi::lua_setupvalue(state, -2, 1))? };
     for library in LIBRARIES {

@@ -85,7 +85,9 @@ impl Interpreter {
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         hooks::install(&lua, &budget)?;
         library::install(&lua, &budget)?;
-        let (for_errors, for_patterns, for_steps) = (budget.clone(), budget.clone(), budget.clone());
+        let for_errors = budget.clone();
+        let for_patterns = budget.clone();
+        let for_steps = budget.clone();
         let caught = lua.create_function(move |lua, error| caught(lua, &for_errors, error))?;
         let out_of_time = lua.create_function(move |_, ()| Err::<(), _>(for_patterns.out_of_time()))?;
         let sandbox =
@@ -116,7 +118,8 @@ impl Interpreter {
         let idle_bytes = self.lua.used_memory();
         let script = self.function(program)?;
         self.set_arguments(invocation.keys, invocation.arguments)?;
-        let (lua, budget) = (&self.lua, &*self.budget);
+        let lua = &self.lua;
+        let budget = &*self.budget;
         let (is_ok, value, protocol, line): (bool, Value, u8, Option<u32>) = lua.scope(|scope| {
             let execute =
                 scope.create_function_mut(|lua, (protocol, arguments): (u8, Variadic<Value>)| {

@@ -109,7 +109,8 @@ fn type_name(value: &Value) -> &'static str {
 
 /// The largest key of a table and the number of its keys, if all are positive integers.
 fn array_shape(budget: &Budget, table: &Table) -> Result<Option<(usize, usize)>> {
-    let (mut largest, mut count) = (0, 0);
+    let mut largest = 0;
+    let mut count = 0;
     for pair in table.pairs::<Value, Value>() {
         budget.step()?;
         let Value::Integer(index @ 1..) = pair?.0 else { return Ok(None) };

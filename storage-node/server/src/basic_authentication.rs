@@ -66,7 +66,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_header_authenticates_the_user_whose_secret_it_has() {
-        let (access, client) = (access_with_user(), ClientConnection::local(Protocol::Http));
+        let access = access_with_user();
+        let client = ClientConnection::local(Protocol::Http);
         let caller = async |header: &str| authenticate(Some(header), &client, &access).await;
         let basic = |text: &str| format!("Basic {}", BASE64_STANDARD.encode(text));
         let user = caller(&basic(&format!("{USER}:{SECRET}"))).await.unwrap();

@@ -25,7 +25,8 @@ pub async fn publish(
     let member = check(operations, std::slice::from_ref(&channel.name)).await?;
     let action = Action::Keys { table: &channel.table, prefix: &channel.name, right: Right::Write };
     operations.node().access.check(operations.protocol(), operations.caller(), action)?;
-    let (limit, actual) = (operations.node().config.max_value_bytes as u64, payload.len() as u64);
+    let limit = operations.node().config.max_value_bytes as u64;
+    let actual = payload.len() as u64;
     if actual > limit {
         return Err(failure::over_limit(Limit::MessageBytes, limit, actual));
     }
@@ -47,7 +48,8 @@ async fn check(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, 
     if longest > limit {
         return Err(failure::over_limit(Limit::ChannelBytes, limit as u64, longest as u64));
     }
-    let (member, deadline) = (operations.member()?, operations.context(STARTUP_TIMEOUT).deadline);
+    let member = operations.member()?;
+    let deadline = operations.context(STARTUP_TIMEOUT).deadline;
     node.access.wait_for_rights_of(operations.caller(), deadline).await?;
     node.access.check(operations.protocol(), operations.caller(), Action::Inspect)?;
     Ok(member)

@@ -27,7 +27,8 @@ pub fn connection_info(config: &NodeConfig, addresses: &Addresses) -> String {
         format!("Other nodes join with --join {}.", addresses.grpc)
     } else {
         let port = |address| host_and_port(address).map_or("", |(_, port)| port);
-        let (grpc, peer) = (port(&addresses.grpc), port(&addresses.peer));
+        let grpc = port(&addresses.grpc);
+        let peer = port(&addresses.peer);
         format!(
             "Only nodes on this machine can join, with --join {}. To let other machines join, restart this\n\
              node with --listen-grpc IP:{grpc} and --listen-peer IP:{peer}, and use --join IP:{grpc}.",

@@ -474,7 +474,8 @@ mod tests {
     #[test]
     fn large_requests_before_authentication_leave_half_of_the_memory() {
         const MIB: usize = 1 << 20;
-        let (all, access) = (Connections::new(3, 10 * MIB), node_for_tests::access_with_user());
+        let all = Connections::new(3, 10 * MIB);
+        let access = node_for_tests::access_with_user();
         let [mut one, mut two, mut three] = [(); 3].map(|()| {
             let client = ClientConnection::new(Protocol::Grpc, String::new(), Transport::new(None), true);
             all.admit(client).unwrap()

@@ -139,11 +139,9 @@ async fn serve_until(
         let shutdown = Shutdown { leaving: shutdown.leaving.child_token(), stop };
         connection::serve(stream, permit, all.clone(), shutdown)
     };
-    let (spare, reject, stopped) = (
-        Arc::new(Semaphore::new(MAX_PROBES_OVER_LIMIT)),
-        connections::reject_with(OVERLOADED_RESPONSE),
-        stop.clone(),
-    );
+    let spare = Arc::new(Semaphore::new(MAX_PROBES_OVER_LIMIT));
+    let reject = connections::reject_with(OVERLOADED_RESPONSE);
+    let stopped = stop.clone();
     let busy = probes.fallback(async || (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")]));
     let busy = hosts::reject_unknown_hosts(busy, &allowed);
     let refuse = move |stream, client| match Arc::clone(&spare).try_acquire_owned() {

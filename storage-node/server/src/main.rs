@@ -104,8 +104,8 @@ fn is_fenced() -> bool {
 fn wait_while_fenced() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(async {
-        let (mut interrupt, mut terminate) =
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
         eprintln!("trilith-node: this node is fenced: it does not use its data until the fence is removed");
         tokio::select! {
             _ = interrupt.recv() => {}

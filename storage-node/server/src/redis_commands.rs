@@ -36,7 +36,8 @@ pub async fn run(
     reserve: impl FnOnce(usize) -> Result<(), MemoryLimitReached>,
 ) -> Result<Reply, Failure> {
     let table = TableName::parse(&table).map_err(|error| failure::invalid(error.to_string()))?;
-    let (table, spec) = (table.as_str(), find(&words)?);
+    let table = table.as_str();
+    let spec = find(&words)?;
     check(operations, table, &spec, &words)?;
     check_pairs(&spec, &words).map_err(invalid)?;
     let size = size_of_words(&words);

@@ -133,7 +133,8 @@ impl RespServer {
 
     /// Serves connections until `stop` is cancelled.
     pub async fn serve(self, listener: Listener, stop: CancellationToken) {
-        let (protocol, connections) = (self.operations.protocol(), Arc::clone(&self.shared.connections));
+        let protocol = self.operations.protocol();
+        let connections = Arc::clone(&self.shared.connections);
         let handle = move |stream, permit, stop| connection::serve(self.clone(), stream, permit, stop);
         serve(listener, protocol, connections, reject_with(MAX_CLIENTS_REACHED), stop, handle).await;
     }

@@ -148,10 +148,12 @@ impl Compactor {
             ));
         }
         // Old files are deleted only after the new ones are complete.
-        let (engine, max_bytes) = (Arc::clone(&self.engine), self.disk.free_bytes() / 4);
+        let engine = Arc::clone(&self.engine);
+        let max_bytes = self.disk.free_bytes() / 4;
         let range = threads::blocking(move || engine.first_part(&range, max_bytes)).await;
         let range = range.map_err(|error| failure::internal(error.to_string()))?;
-        let (engine, part) = (Arc::clone(&self.engine), range.clone());
+        let engine = Arc::clone(&self.engine);
+        let part = range.clone();
         let task = tokio::spawn(threads::blocking(move || engine.rewrite_range(&part)));
         Ok(RunningCompaction { range, task })
     }
@@ -189,7 +191,8 @@ mod tests {
 
     #[test]
     fn one_node_compacts_at_a_time() {
-        let (turn, now) = (CompactionTurn::default(), clock::now());
+        let turn = CompactionTurn::default();
+        let now = clock::now();
         let [first, second] = [1, 2].map(|number| NodeId::from_bytes(&[number; 16]).unwrap());
         assert_eq!(turn.take(first, now), Ok(()));
         assert_eq!(turn.take(second, now + TURN_TIMEOUT / 2), Err(first));

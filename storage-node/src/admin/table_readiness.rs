@@ -20,7 +20,8 @@ pub async fn wait_until_ready<F: Future<Output = Result<DescribeTableResponse, F
     deadline: Instant,
     describe: impl Fn() -> F,
 ) -> Result<(), Failure> {
-    let (began, mut obstacle) = (clock::now(), "the metadata leader does not respond".to_owned());
+    let began = clock::now();
+    let mut obstacle = "the metadata leader does not respond".to_owned();
     while clock::now() < deadline {
         match describe().await.as_ref().map(obstacle_of) {
             Ok(Some(current)) => obstacle = current,

@@ -44,7 +44,8 @@ impl Tables {
         let restore = restores::restore_progress(&state, &self.meta.view().observed(), &name);
         let operations = status::operations(&state, &self.meta.view().observed(), &name);
         // The node that received the request counts the keys.
-        let (table, keys) = (Some(table), None);
+        let table = Some(table);
+        let keys = None;
         Ok(DescribeTableResponse { table, partitions, indexes, restore, keys, operations })
     }
 

@@ -95,7 +95,8 @@ impl<K: Ord + Clone> FairShare<K> {
         lifetime: Duration,
         bytes: usize,
     ) -> Result<(), Instant> {
-        let (State { tables, last_turn }, now) = (&mut *self.state.lock(), clock::now());
+        let State { tables, last_turn } = &mut *self.state.lock();
+        let now = clock::now();
         let share = capacity / tables.len().max(1);
         let Some(own) = tables.get_mut(&turn.table) else { return Ok(()) };
         while let Some(oldest) = own.turns.first_entry() {
@@ -140,8 +141,10 @@ mod tests {
     async fn a_table_waits_for_its_own_share_in_order_and_not_for_other_tables() {
         let share = Arc::new(FairShare::default());
         let acquire = |table| share.acquire(table, 100, LIFETIME, || 50);
-        let (first, second) = (acquire("busy").await, acquire("busy").await);
-        let (mut third, mut fourth) = (pin!(acquire("busy")), pin!(acquire("busy")));
+        let first = acquire("busy").await;
+        let second = acquire("busy").await;
+        let mut third = pin!(acquire("busy"));
+        let mut fourth = pin!(acquire("busy"));
         assert!(poll!(&mut third).is_pending() && poll!(&mut fourth).is_pending());
 
         let quiet = acquire("quiet").now_or_never().unwrap();
@@ -156,7 +159,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_turn_that_is_never_released_expires() {
-        let (share, began) = (Arc::new(FairShare::default()), clock::now());
+        let share = Arc::new(FairShare::default());
+        let began = clock::now();
         let _stuck = share.acquire(1, 100, LIFETIME, || 500).await;
         assert!(share.acquire(1, 100, LIFETIME, || 1).now_or_never().is_none());
         share.acquire(1, 100, LIFETIME, || 1).await;

@@ -155,7 +155,9 @@ impl Quotas {
 /// A node's share of a rate. Each node gets its demand, or the same fraction of it. The rest is divided evenly.
 fn share(max_rate: u32, own: u64, total: u64, nodes: usize) -> f64 {
     // The total is older than the node's own demand.
-    let (max_rate, own, total) = (f64::from(max_rate), own as f64, total.max(own) as f64);
+    let max_rate = f64::from(max_rate);
+    let total = total.max(own) as f64;
+    let own = own as f64;
     let by_demand = total.min(max_rate * (1.0 - EVEN_FRACTION));
     by_demand * own / total.max(1.0) + (max_rate - by_demand) / nodes.max(1) as f64
 }
@@ -176,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_node_makes_up_for_a_large_batch_at_nearly_the_whole_rate() {
-        let (mut table, start) = (TableState::default(), crate::seams::clock::now());
+        let mut table = TableState::default();
+        let start = crate::seams::clock::now();
         assert_eq!(table.take(10, 3, 500, start), Ok(()));
         assert!(table.take(10, 3, 1, start).is_err());
         let first_accepted = (1..200).find(|second| {

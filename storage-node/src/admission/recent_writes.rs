@@ -36,7 +36,9 @@ mod tests {
 
     #[test]
     fn a_single_write_makes_a_neighbour_for_a_while() {
-        let (writes, now, busy) = (RecentWrites::default(), clock::now(), TableId(1));
+        let writes = RecentWrites::default();
+        let now = clock::now();
+        let busy = TableId(1);
         writes.record(busy, now);
         assert!(!writes.has_neighbour(busy, now));
         [TableId(2), busy, busy].into_iter().for_each(|table| writes.record(table, now));

@@ -38,7 +38,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 impl Backups {
     pub async fn get_job(&self, request: GetJobRequest) -> Result<JobStatus, Failure> {
-        let (state, replaced) = (self.meta.state().await?, self.monitor.replaced_job());
+        let state = self.meta.state().await?;
+        let replaced = self.monitor.replaced_job();
         let mut jobs = state.job().into_iter().chain(&replaced).chain(state.restore_tests());
         let job = jobs.find(|job| job.id == request.id).cloned().ok_or_else(|| {
             let message = format!("job {:?} is neither running nor the last one", request.id);
@@ -73,7 +74,8 @@ impl Backups {
         let is_single = !source.backup.is_empty();
         let ids = inventory.ids().iter().take(MAX_LISTED_BACKUPS).cloned();
         let ids = if is_single { vec![source.backup] } else { ids.collect() };
-        let (mut manifests, mut backups) = (catalog.manifests(ids), Vec::new());
+        let mut manifests = catalog.manifests(ids);
+        let mut backups = Vec::new();
         while let Some((id, manifest)) = manifests.next().await {
             let mut backup = match manifest {
                 Ok(manifest) => {
@@ -102,7 +104,8 @@ impl Backups {
             backup.last_test = tests.find(|test| test.source == backup.source).cloned();
         }
         let progress = |job: Option<&BackupJob>| job.map(|job| self.progress.of(job.clone()));
-        let (job, test) = (progress(state.job()), progress(state.restore_tests().first()));
+        let job = progress(state.job());
+        let test = progress(state.restore_tests().first());
         let config = self.stores.config();
         let schedule = config.backup_schedule.as_ref().map(ToString::to_string).unwrap_or_default();
         let test_schedule = config.backup_test_schedule.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -129,7 +132,8 @@ impl Backups {
                 Some(Ok(())) => {}
                 Some(Err(error)) if error.is_permanent() => {
                     let name = table.entry.as_ref().map(|entry| entry.name.as_str()).unwrap_or_default();
-                    let (first, last) = (file.first_bucket, file.last_bucket);
+                    let first = file.first_bucket;
+                    let last = file.last_bucket;
                     damages.push(format!("table {name}, buckets {first} to {last}: {error}"));
                 }
                 Some(Err(error)) => return Err(to_failure(error)),
@@ -349,7 +353,8 @@ async fn summary(
     manifest: &BackupManifest,
     can_search: bool,
 ) -> Result<BackupSummary, BackupError> {
-    let (mut tables, mut damage) = (Vec::new(), inventory.damage_in(&manifest.tables));
+    let mut tables = Vec::new();
+    let mut damage = inventory.damage_in(&manifest.tables);
     for table in &manifest.tables {
         let (until_ms, found) = match can_search {
             true => inventory.restorable_until(manifest, table).await?,

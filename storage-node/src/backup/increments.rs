@@ -107,7 +107,8 @@ impl Increments {
             (*attempts, *self.last.lock()) = (RecentAttempts::default(), None);
             return;
         };
-        let (tables, last) = (tables(&state), self.last_in(&store).unwrap_or_default());
+        let tables = tables(&state);
+        let last = self.last_in(&store).unwrap_or_default();
         let has_new_table = !tables.iter().all(|table| has_begun(&last, table));
         attempts.early *= u32::from(has_new_table);
         let is_due = attempts.started_at.is_none_or(|started| started.elapsed() >= INTERVAL);

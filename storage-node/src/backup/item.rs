@@ -122,8 +122,9 @@ mod tests {
         }
         state.write(changes).unwrap();
         for step_bytes in [1, 50, 100, usize::MAX] {
-            let (mut scan, mut found, mut has_more) =
-                (BucketScan::of_bucket(owned, bucket), Vec::new(), true);
+            let mut scan = BucketScan::of_bucket(owned, bucket);
+            let mut found = Vec::new();
+            let mut has_more = true;
             while has_more {
                 let mut bytes_left = step_bytes;
                 has_more = scan.read(&*state, &mut bytes_left, |_, item| found.push(item.clone())).unwrap();

@@ -180,7 +180,8 @@ impl Backups {
 
     /// Drops a table whose restore cannot succeed, so that another one can take its place. No client has seen it.
     async fn drop_failed_restore(&self, name: &str) -> Result<(), Failure> {
-        let (state, table) = (self.meta.state().await?, TableName::parse(name).map_err(invalid)?);
+        let state = self.meta.state().await?;
+        let table = TableName::parse(name).map_err(invalid)?;
         let progress = restore_progress(&state, &self.meta.view().observed(), &table);
         if let Some(table) =
             state.map().table_named(&table).filter(|_| progress.is_some_and(|progress| progress.is_permanent))

@@ -129,7 +129,8 @@ impl Restorer {
         stores: Arc<Stores>,
         throttle: Arc<SnapshotThrottle>,
     ) -> Arc<Self> {
-        let (partitions, tables) = (Mutex::default(), Mutex::default());
+        let partitions = Mutex::default();
+        let tables = Mutex::default();
         Arc::new(Self { groups, scratch, stores, throttle, partitions, tables })
     }
 
@@ -239,7 +240,8 @@ impl Restorer {
         let result = match self.try_restore(&target, map).await {
             Ok(true) => {
                 self.groups.end_restore();
-                let (engine, owned) = (Arc::clone(self.groups.engine()), target.owned);
+                let engine = Arc::clone(self.groups.engine());
+                let owned = target.owned;
                 let started_ms = target.restore.started_ms;
                 let items = threads::blocking(move || {
                     count_items(&*engine.pin(), owned.table, owned.buckets, started_ms)

@@ -101,7 +101,8 @@ impl Saver {
         throttle: Arc<SnapshotThrottle>,
         disk: Arc<DiskMonitor>,
     ) -> Arc<Self> {
-        let (state, next_changes) = (Mutex::default(), tokio::sync::Mutex::default());
+        let state = Mutex::default();
+        let next_changes = tokio::sync::Mutex::default();
         Arc::new(Self { groups, stores, throttle, disk, state, next_changes })
     }
 
@@ -237,7 +238,8 @@ impl Saver {
             return Ok(Arc::clone(&running.backup));
         }
         let url = self.store_url(&destination.store)?;
-        let (stores, throttle) = (Arc::clone(&self.stores), Arc::clone(&self.throttle));
+        let stores = Arc::clone(&self.stores);
+        let throttle = Arc::clone(&self.throttle);
         let backup = NodeBackup::new(stores, throttle, url, destination, previous, key_id)?;
         let tasks = JoinSet::new();
         state.running =

@@ -54,7 +54,8 @@ impl Verification {
             return None;
         }
         if !is_same {
-            let (catalog, mut task) = (catalog.clone(), JoinSet::new());
+            let catalog = catalog.clone();
+            let mut task = JoinSet::new();
             task.spawn(async move {
                 match part {
                     VerifiedPart::File(file) => catalog.verify(&file).await,

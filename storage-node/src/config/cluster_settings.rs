@@ -166,7 +166,8 @@ pub fn config_after_restart(
 
 /// The cluster settings, present or past, whose change requires a restart of the node.
 pub fn pending_restart(running: &NodeConfig, next: &NodeConfig, named: &BTreeSet<&String>) -> Vec<String> {
-    let (running, next) = (Settings::from(running), Settings::from(next));
+    let running = Settings::from(running);
+    let next = Settings::from(next);
     let settings = named.iter().flat_map(|name| Declaration::find(name));
     let changed = settings.filter(|setting| (setting.get)(&running) != (setting.get)(&next));
     changed.filter(|setting| setting.scope == Scope::Restart).map(|setting| setting.name.to_owned()).collect()

@@ -21,7 +21,8 @@ fn read_limits_of(
     [unified, legacy]: [&[&str]; 2],
 ) -> Option<Vec<String>> {
     let mut fields = line.splitn(3, ':').skip(1);
-    let (controllers, group) = (fields.next()?, fields.next()?);
+    let controllers = fields.next()?;
+    let group = fields.next()?;
     let (folder, files) = match controllers {
         "" => (root.to_owned(), unified),
         _ if controllers.split(',').any(|name| name == controller) => (root.join(controller), legacy),

@@ -87,7 +87,8 @@ pub fn validate(given: Settings, machine: &dyn Machine) -> Result<NodeConfig, Co
     given.advertise_grpc = advertised("advertise_grpc", given.advertise_grpc, given.listen_grpc)?;
     given.advertise_peer = advertised("advertise_peer", given.advertise_peer, given.listen_peer)?;
     given.advertise_http = advertised("advertise_http", given.advertise_http, given.listen_http)?;
-    let (address, listen) = (given.advertise_redis_cluster.flatten(), given.listen_redis_cluster.flatten());
+    let address = given.advertise_redis_cluster.flatten();
+    let listen = given.listen_redis_cluster.flatten();
     given.advertise_redis_cluster = Some(advertised("advertise_redis_cluster", address, listen)?);
     let mut config = given.complete()?;
     check_limits(&config)?;

@@ -338,7 +338,8 @@ impl DataFolder {
         let stored: IdentityFile =
             serde_yaml::from_value(value).map_err(|error| damaged(error.to_string()))?;
         if stored.cluster_version > SUPPORTED_CLUSTER_VERSION {
-            let (path, found) = (self.path.clone(), stored.cluster_version);
+            let path = self.path.clone();
+            let found = stored.cluster_version;
             return Err(FolderError::NewerClusterVersion { path, found });
         }
         Ok(Some(Identity {
@@ -443,7 +444,8 @@ impl DataFolder {
     /// Deletes the data of a removed node in a separate thread, because it may be large. Returns
     /// none if there is nothing to delete.
     pub fn delete_retired(&self) -> Option<JoinHandle<()>> {
-        let (all, going) = (self.path.join("retired"), self.path.join("deleting"));
+        let all = self.path.join("retired");
+        let going = self.path.join("deleting");
         if all.exists() {
             // Rename it first, so that data that is retired from now on is not deleted.
             let name = going.join(runtime::random_uuid().to_string());
@@ -557,12 +559,14 @@ mod tests {
     #[test]
     fn an_encrypted_folder_opens_only_with_its_key() {
         let temp = tempfile::tempdir().unwrap();
-        let (folder, file) = (DataFolder::open(temp.path()).unwrap(), temp.path().join("key"));
+        let folder = DataFolder::open(temp.path()).unwrap();
+        let file = temp.path().join("key");
         let open = |lines: &[&str]| {
             fs::write(&file, lines.join("\n")).unwrap();
             folder.open_cipher(Some(&file))
         };
-        let (first, second) = ("1".repeat(32), "2".repeat(32));
+        let first = "1".repeat(32);
+        let second = "2".repeat(32);
         assert!(folder.open_cipher(None).unwrap().is_none());
         open(&[&first]).unwrap().unwrap();
         fs::create_dir(folder.log()).unwrap();
@@ -580,7 +584,8 @@ mod tests {
     #[test]
     fn only_an_existing_folder_with_data_stays_accessible_to_other_users() {
         let temp = tempfile::tempdir().unwrap();
-        let (new, path) = (temp.path().join("new/data"), temp.path().join("empty"));
+        let new = temp.path().join("new/data");
+        let path = temp.path().join("empty");
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         drop(DataFolder::open(&new).unwrap());
         assert_eq!(mode(&new), 0o700);
@@ -599,7 +604,8 @@ mod tests {
     #[test]
     fn the_targets_of_symbolic_links_in_the_folder_are_not_changed() {
         let temp = tempfile::tempdir().unwrap();
-        let (foreign, data) = (temp.path().join("foreign"), temp.path().join("data"));
+        let foreign = temp.path().join("foreign");
+        let data = temp.path().join("data");
         fs::write(&foreign, "contents").unwrap();
         let folder = DataFolder::open(&data).unwrap();
         symlink(&foreign, data.join("identity.yaml.next")).unwrap();

@@ -348,7 +348,8 @@ pub(super) mod tests {
         .await;
 
         let leader = leader.unwrap();
-        let (node, groups) = (hosts[leader].node.id, &hosts[leader].groups);
+        let node = hosts[leader].node.id;
+        let groups = &hosts[leader].groups;
         let gathered = MetaLeader::new(Arc::clone(groups));
         eventually("it accepts reports", || {
             !gathered.record_report(node, ReportRequest::default()).not_leader
@@ -370,7 +371,8 @@ pub(super) mod tests {
     #[tokio::test]
     async fn a_replica_that_a_repair_has_replaced_is_not_the_metadata_leader() {
         let host = Host::start(1, &Arc::default()).await;
-        let (groups, client) = (&host.groups, client_of(&host, Vec::new()));
+        let groups = &host.groups;
+        let client = client_of(&host, Vec::new());
         let replica = || groups.get(PartitionId::META).unwrap();
         groups.create_meta(ReplicaId(1)).await.unwrap();
         replica().initialize(members(1..=1)).await.unwrap();

@@ -251,7 +251,8 @@ impl MetaLeader {
 
     /// Records the load and the recent operations of this node, for its own view of the cluster.
     pub fn record_own_report(&self, report: &ReportRequest) {
-        let (load, operations) = (report.load, report.operations.clone());
+        let load = report.load;
+        let operations = report.operations.clone();
         *self.own_report.lock() = ReportRequest { load, operations, ..ReportRequest::default() };
     }
 
@@ -327,7 +328,8 @@ impl MetaLeader {
     /// node.
     pub async fn wait_for_reports(&self, state: &MetaState, deadline: Instant) {
         self.wait_until(deadline, |view| {
-            let (alive, gone) = (view.alive(), view.silent_for(state, ALIVE_TIMEOUT));
+            let alive = view.alive();
+            let gone = view.silent_for(state, ALIVE_TIMEOUT);
             let mut nodes = state.map().nodes.values().filter(|node| node.state != NodeState::Removed);
             nodes.all(|node| alive.contains(&node.id) || gone.contains(&node.id))
         })

@@ -53,7 +53,8 @@ impl NodeClock {
     /// cannot be corrected afterwards. If entries had no timestamps in the meantime, new items
     /// would expire too early by the time that the partition's clock stood still.
     pub fn now_ms(&self) -> u64 {
-        let (steady, now) = (self.steady_ms(), self.wall.now_ms());
+        let steady = self.steady_ms();
+        let now = self.wall.now_ms();
         let has_jumped = now.abs_diff(steady) > MAX_CLOCK_SKEW_MS;
         if has_jumped && simulation::is_enabled(Rule::ClocksAreCompared) { steady } else { now }
     }
@@ -74,7 +75,8 @@ impl NodeClock {
         if common_ms == 0 {
             return self.has_skew.load(Ordering::Acquire);
         }
-        let (now, measured) = (self.wall.now_ms(), self.measured_ms());
+        let now = self.wall.now_ms();
+        let measured = self.measured_ms();
         // The common time is older than now by at most the round trip.
         let apart = now.abs_diff(common_ms).saturating_sub(took_ms);
         let is_skewed = apart > MAX_CLOCK_SKEW_MS;
@@ -143,7 +145,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn delayed_reports_are_not_clock_skew() {
         let clocks = NodeClock::new(WallClock::simulated(1_000_000));
-        let (on_time, late, early) = (1_000_000, 999_300, 1_000_700);
+        let on_time = 1_000_000;
+        let late = 999_300;
+        let early = 1_000_700;
         for _ in 0..2 {
             assert!(!clocks.check_skew(on_time, 0));
             assert!((1..CHECKS_UNTIL_SKEW).all(|_| !clocks.check_skew(late, 0)));

@@ -58,8 +58,10 @@ impl Planner {
         if memory.term != view.term {
             *memory = Memory { term: view.term, ..Memory::default() };
         }
-        let (alive, mode) = (view.alive(), self.mode());
-        let (revision, active_moves) = (state.map().revision, state.active_moves().count());
+        let alive = view.alive();
+        let mode = self.mode();
+        let revision = state.map().revision;
+        let active_moves = state.active_moves().count();
         let inputs =
             Inputs { revision, active_moves, leaders: view.reports().groups(&alive).leaders(), alive, mode };
         let started = clock::now();
@@ -68,7 +70,8 @@ impl Planner {
         {
             return Arc::clone(plan);
         }
-        let (mut rebalancer, state) = (memory.rebalancer.clone(), Arc::clone(state));
+        let mut rebalancer = memory.rebalancer.clone();
+        let state = Arc::clone(state);
         let (plan, rebalancer) = threads::blocking(move || {
             let plan =
                 rebalancing::plan(&mut rebalancer, &state, &view.observed(), mode != RebalanceMode::Off);

@@ -129,7 +129,8 @@ impl Scheduler {
     /// Changes the voters of the meta group.
     async fn change_meta_voters(&self, group: &Arc<Group>, state: &MetaState, view: &ClusterView) -> bool {
         let report = group.report();
-        let (alive, gone) = (view.alive(), view.silent_for(state, LOST_NODE_TIMEOUT));
+        let alive = view.alive();
+        let gone = view.silent_for(state, LOST_NODE_TIMEOUT);
         let observed = MetaObservation { group: &report, alive: &alive, gone: &gone, max_lag: MAX_LAG };
         let Some(change) = meta_voters::next_change(state, &observed) else { return false };
         if let Some(command) = change.to_command(state) {
@@ -149,7 +150,8 @@ impl Scheduler {
             self.leaderless.clear();
             return false;
         }
-        let (alive, gone) = (view.alive(), view.silent_for(state, LOST_NODE_TIMEOUT));
+        let alive = view.alive();
+        let gone = view.silent_for(state, LOST_NODE_TIMEOUT);
         let known = view.reports().groups(&alive);
         // Elections and missing reports are normal for a short time.
         let now = clock::now();
@@ -283,7 +285,8 @@ impl Scheduler {
     /// Restores the replicas in the map for groups that a delayed request of a former scheduler has
     /// changed.
     async fn repair_groups(&self, state: &MetaState, view: &ClusterView) {
-        let (alive, gone) = (view.alive(), view.silent_for(state, LOST_NODE_TIMEOUT));
+        let alive = view.alive();
+        let gone = view.silent_for(state, LOST_NODE_TIMEOUT);
         let known = view.reports().groups(&alive);
         let recovering: BTreeSet<PartitionId> =
             state.active_recoveries().map(|(partition, _)| partition.id).collect();

@@ -37,7 +37,8 @@ impl Node {
         context: &Context,
         call: C,
     ) -> Result<C::Response, Failure> {
-        let ((permission, effect), member) = (call.rule(), self.member());
+        let (permission, effect) = call.rule();
+        let member = self.member();
         match member {
             Ok(_) => context.authorize(&self.access, permission.into()).await?,
             // `Init` and `Join` work before the node has received anything of a cluster.
@@ -134,7 +135,8 @@ impl CalledNode<'_> {
     }
 
     async fn create_table(self, call: v1::CreateTableRequest) -> Result<v1::CreateTableResponse, Failure> {
-        let (member, deadline) = (self.member?, self.context.deadline);
+        let member = self.member?;
+        let deadline = self.context.deadline;
         let created = member.admin.call(&call, deadline).await?;
         let v1::TableEntry { name, table, .. } = created.table.clone().unwrap_or_default();
         if call.wait {

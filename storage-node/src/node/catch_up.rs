@@ -47,7 +47,8 @@ impl Member {
     /// with then, and must not keep this node from serving other partitions.
     async fn wait_until_leaderless(&self, group: &Group, wait_until: Instant) {
         tokio::time::sleep_until(wait_until).await;
-        let (mut since, mut confirmed) = (clock::now(), clock::now());
+        let mut since = clock::now();
+        let mut confirmed = clock::now();
         while since.elapsed() < ELECTION_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(500)).await;
             let Some(leader) = group.leader().filter(|_| group.is_connected()) else { continue };

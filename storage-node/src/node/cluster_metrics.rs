@@ -67,7 +67,8 @@ impl Member {
             let found = self.find_node(&request.node);
             vec![found.ok_or_else(|| failure::unknown_node(&request.node))?]
         };
-        let (table, limit) = (request.table.clone(), request.limit as usize);
+        let table = request.table.clone();
+        let limit = request.limit as usize;
         let responses: Vec<(NodeId, Option<ListSlowOperationsResponse>)> =
             self.ask_nodes(nodes, request).collect().await;
         let policy = access.policy();

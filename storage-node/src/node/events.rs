@@ -76,7 +76,8 @@ impl Member {
     /// Stores regularly that this node runs, so that the next process knows when its downtime began.
     pub(super) async fn store_last_run(self: Arc<Self>, folder: Arc<DataFolder>) {
         loop {
-            let (folder, now_ms) = (Arc::clone(&folder), self.clocks.wall_ms());
+            let folder = Arc::clone(&folder);
+            let now_ms = self.clocks.wall_ms();
             if let Err(error) = threads::blocking(move || folder.store_last_run(now_ms)).await {
                 tracing::debug!(%error, "cannot store the time of the last run");
             }
@@ -90,7 +91,8 @@ impl Member {
         let detector = Mutex::new(PauseDetector { checked_at: clock::now(), observes_from: clock::now() });
         // Queues the event of a pause. Returns whether this node can judge the other nodes.
         let check = || {
-            let (mut detector, now_ms) = (detector.lock(), self.clocks.wall_ms());
+            let mut detector = detector.lock();
+            let now_ms = self.clocks.wall_ms();
             let began_ms = detector.check().map(|gap| now_ms.saturating_sub(units::milliseconds(gap)));
             if let Some(pause) = began_ms.and_then(|began_ms| events::downtime(&name, began_ms, now_ms)) {
                 let _ = sender.try_send(pause);

@@ -87,7 +87,8 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
     let active = Arc::new(Mutex::new(HashSet::new()));
     loop {
         tokio::time::sleep(TABLE_SETTINGS_INTERVAL).await;
-        let (map, groups) = (router.map(), router.groups().all());
+        let map = router.map();
+        let groups = router.groups().all();
         // As for the log that other nodes lack, a quarter of the space is used at most.
         let max_unsaved_bytes = match stores.url() {
             Some(_) => disk.spare_bytes() / UNSAVED_DIVISOR / groups.len().max(1) as u64,
@@ -101,7 +102,8 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
             if is_idle || group.group == PartitionId::META || !active.lock().insert(group.group) {
                 continue;
             }
-            let (settings, active) = (map.unwatched_settings(table), Arc::clone(&active));
+            let settings = map.unwatched_settings(table);
+            let active = Arc::clone(&active);
             tokio::spawn(async move {
                 if let Err(error) = group.maintain(settings, max_unsaved_bytes).await {
                     tracing::debug!(partition = %group.group, %error, "cannot apply the table settings to a partition");
@@ -149,8 +151,10 @@ pub async fn release_expired_snapshots(router: Arc<Router>) {
 /// Purges the Raft logs after enough writes, or after enough time.
 pub async fn purge_logs(groups: Arc<Groups>, log: Arc<Log>, disk: Arc<DiskMonitor>, buffer_bytes: usize) {
     let threshold = (buffer_bytes as f64 * PURGE_BUFFER_FRACTION) as u64;
-    let (mut bytes, mut last) = (log.metrics().bytes(), clock::now());
-    let (mut pause, mut seen) = (PURGE_CHECK_INTERVAL, bytes);
+    let mut bytes = log.metrics().bytes();
+    let mut last = clock::now();
+    let mut pause = PURGE_CHECK_INTERVAL;
+    let mut seen = bytes;
     loop {
         tokio::time::sleep(pause).await;
         let written = log.metrics().bytes();
@@ -187,7 +191,8 @@ pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>
         if !is_needed() {
             continue;
         }
-        let (engine, least) = (Arc::clone(&state), disk.total_bytes() / MIN_RECLAIMABLE_DIVISOR);
+        let engine = Arc::clone(&state);
+        let least = disk.total_bytes() / MIN_RECLAIMABLE_DIVISOR;
         // Old files are deleted only after the new ones are complete, so limit the size of one
         // compaction.
         let max_bytes = disk.free_bytes() / 4;
@@ -223,7 +228,8 @@ pub async fn compact_for_quotas(
     let mut pause = QUOTA_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
-        let (map, began) = (router.map(), clock::now());
+        let map = router.map();
+        let began = clock::now();
         let max_bytes = |table| map.stored_settings(table).map_or(0, |settings| settings.max_bytes);
         let mut applied: BTreeMap<TableId, u64> = BTreeMap::new();
         for group in router.groups().all() {
@@ -235,8 +241,8 @@ pub async fn compact_for_quotas(
         }
         compacted.retain(|table, _| applied.contains_key(table));
         for (table, index) in applied {
-            let ((last_index, last_written), written) =
-                (compacted.get(&table).copied().unwrap_or_default(), log.metrics().bytes());
+            let (last_index, last_written) = compacted.get(&table).copied().unwrap_or_default();
+            let written = log.metrics().bytes();
             // All writes since then may belong to this table, and be in a memtable.
             let unflushed = (written - last_written).min(buffer_bytes as u64);
             if index == last_index || router.admission().quotas.bytes(table) + unflushed < max_bytes(table) {
@@ -245,8 +251,9 @@ pub async fn compact_for_quotas(
             let mut rest = keys::all_of_table(table);
             while rest.start < rest.end && disk.has_room_for_file() {
                 // Old files are deleted only after the new ones are complete.
-                let (engine, range, most) =
-                    (Arc::clone(router.groups().engine()), rest.clone(), disk.free_bytes() / 4);
+                let engine = Arc::clone(router.groups().engine());
+                let range = rest.clone();
+                let most = disk.free_bytes() / 4;
                 let compact =
                     move || engine.first_part(&range, most).inspect(|part| engine.compact_range(part));
                 let Ok(part) = threads::blocking(compact).await else { break };
@@ -263,7 +270,8 @@ pub async fn collect_garbage(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>)
     let collect = async {
         loop {
             tokio::time::sleep(GARBAGE_INTERVAL).await;
-            let (files, spare_bytes) = (Arc::clone(&files), disk.spare_bytes());
+            let files = Arc::clone(&files);
+            let spare_bytes = disk.spare_bytes();
             if let Err(error) = threads::blocking(move || files.collect_garbage(spare_bytes)).await {
                 tracing::debug!(%error, "the garbage in blob files cannot be collected");
             }
@@ -273,7 +281,8 @@ pub async fn collect_garbage(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>)
         let mut pause = GARBAGE_SEARCH_INTERVAL;
         loop {
             tokio::time::sleep(pause).await;
-            let (files, began) = (Arc::clone(&files), clock::now());
+            let files = Arc::clone(&files);
+            let began = clock::now();
             if disk.has_room_for_file() {
                 threads::blocking(move || files.find_garbage()).await;
             }

@@ -181,8 +181,8 @@ fn extra_granted_lease(node: &Arc<Node>, identity: &Identity) -> Result<Duration
         store(node)?;
         return Ok(Duration::ZERO);
     }
-    let (until, node) =
-        (node.started_at + Duration::from_millis(identity.granted_lease_ms), Arc::downgrade(node));
+    let until = node.started_at + Duration::from_millis(identity.granted_lease_ms);
+    let node = Arc::downgrade(node);
     tokio::spawn(async move {
         tokio::time::sleep_until(until).await;
         if let Some(Err(error)) = node.upgrade().map(|node| store(&node)) {
@@ -281,7 +281,8 @@ impl Member {
             scripts: Arc::clone(&scripts),
             subscribers: Arc::clone(&node.channels) as _,
         });
-        let (stores, disk) = (Arc::clone(&node.stores), Arc::clone(&node.disk));
+        let stores = Arc::clone(&node.stores);
+        let disk = Arc::clone(&node.disk);
         let saver = Saver::new(Arc::clone(&groups), stores, Arc::clone(&throttle), disk);
         let restorer =
             Restorer::new(Arc::clone(&groups), scratch, Arc::clone(&node.stores), Arc::clone(&throttle));

@@ -100,7 +100,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = Log::in_memory().unwrap();
         let state = RocksState::open(folder.path(), RocksStateOptions::default()).unwrap();
-        let (mut changes, mut random) = (Changes::default(), SmallRng::seed_from_u64(1));
+        let mut changes = Changes::default();
+        let mut random = SmallRng::seed_from_u64(1);
         changes.put(b"key".as_slice().into(), (0..1 << 20).map(|_| random.random::<u8>()).collect());
         state.write(changes).unwrap();
         export_usage(&registry, &log, &state);

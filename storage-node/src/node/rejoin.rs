@@ -110,7 +110,8 @@ impl Node {
     }
 
     async fn wait_for_data(self: &Arc<Self>) -> Result<(), MemberError> {
-        let (mut last_open, mut last_reason) = (clock::now(), String::new());
+        let mut last_open = clock::now();
+        let mut last_reason = String::new();
         while !self.damage.restart.is_cancelled() {
             self.damage.forget_if_deleted();
             let reason = self.request_new_id().await?;
@@ -145,8 +146,8 @@ impl Node {
             return Ok("the cluster has no other node: restore the file, or a backup".to_owned());
         }
         let damage = DamageReport { is_pending: true, ..self.damage.report() };
-        let (needs_new_id, deadline) =
-            (self.damage.log().is_some() && !damage.is_disk_failing, clock::now() + REQUEST_TIMEOUT);
+        let needs_new_id = self.damage.log().is_some() && !damage.is_disk_failing;
+        let deadline = clock::now() + REQUEST_TIMEOUT;
         let request = |node| RegisterRequest {
             damage: Some(damage.clone()),
             ..join::registration(self.entry(node), cluster)

@@ -87,7 +87,8 @@ impl Reporter {
         let mut previous = BTreeSet::new();
         // The address of the metadata leader at the last successful report.
         let mut reported_to = String::new();
-        let (mut known, mut count) = (0, 0);
+        let mut known = 0;
+        let mut count = 0;
         let mut recent = RecentOperations::default();
         let mut processor = ProcessorMeter::default();
         loop {

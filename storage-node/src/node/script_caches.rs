@@ -42,7 +42,8 @@ impl ScriptCaches {
         &self,
         request: &C,
     ) -> FuturesUnordered<BoxFuture<'_, Option<C::Response>>> {
-        let (name, request) = (C::NAME, Bytes::from(request.encode_to_vec()));
+        let name = C::NAME;
+        let request = Bytes::from(request.encode_to_vec());
         let calls = FuturesUnordered::<BoxFuture<'_, Option<C::Response>>>::new();
         for node in self.responsive_nodes() {
             let request = request.clone();

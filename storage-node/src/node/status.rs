@@ -74,7 +74,8 @@ impl Member {
             map = self.map_on_disk().map_or(map, Arc::new);
         }
         let responder = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
-        let (peers, reported) = (self.router.peers(), self.meta.reported_problems());
+        let peers = self.router.peers();
+        let reported = self.meta.reported_problems();
         let silence_ms = |node| {
             let milliseconds = |silence: Duration| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
             let silence = peers.liveness().time_since_response(node).map(milliseconds);

@@ -38,7 +38,8 @@ impl RecentOperations {
             tables: tables.map(|table| (table.reported_name().to_owned(), table.totals())).collect(),
             rejected_writes: metrics.writes_rejected_overload.get(),
         };
-        let (short, long) = (self.start_of(SHORT_WINDOW, now), self.start_of(LONG_WINDOW, now));
+        let short = self.start_of(SHORT_WINDOW, now);
+        let long = self.start_of(LONG_WINDOW, now);
         let reports = current.tables.iter().map(|(table, totals)| {
             let recent = since(short, table, totals);
             if recent.completed < MIN_OPERATIONS { since(long, table, totals) } else { recent }
@@ -82,7 +83,8 @@ mod tests {
 
     #[test]
     fn a_busy_table_has_a_short_window_and_a_quiet_one_a_long_window() {
-        let (metrics, began) = (Metrics::new(), clock::now());
+        let metrics = Metrics::new();
+        let began = clock::now();
         let mut recent = RecentOperations::default();
         let complete = |table: &str, count: usize, took: Duration| {
             let table = metrics.operations.table(table, || true);
@@ -111,7 +113,8 @@ mod tests {
 
     #[test]
     fn rejected_writes_are_reported_for_ten_seconds() {
-        let (metrics, began) = (Metrics::new(), clock::now());
+        let metrics = Metrics::new();
+        let began = clock::now();
         let mut recent = RecentOperations::default();
         let mut rejects = |seconds| recent.update(&metrics, began + Duration::from_secs(seconds)).1;
         assert!(!rejects(0));

@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_few_lines_are_logged_and_the_others_are_counted() {
-        let (mut lines, begin) = (LineLimiter::default(), clock::now());
+        let mut lines = LineLimiter::default();
+        let begin = clock::now();
         let logged = (0..422).filter(|_| lines.admit(begin)).count();
         assert_eq!(logged, MAX_LINES as usize);
         assert_eq!(lines.take_suppressed(begin + LINES_INTERVAL / 2), None, "the interval is not over");

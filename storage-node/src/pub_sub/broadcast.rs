@@ -101,7 +101,8 @@ impl Broadcast {
 impl Link {
     /// Sends batches until the node is removed from the cluster.
     async fn run(self: Arc<Self>) {
-        let (mut map, node) = (self.router.watch_map(), self.node);
+        let mut map = self.router.watch_map();
+        let node = self.node;
         let removed = async move { map.wait_for(|map| !is_member(map, node)).await.is_ok() };
         tokio::select! {
             biased;
@@ -113,7 +114,9 @@ impl Link {
     }
 
     async fn send_batches(&self) {
-        let (link, mut sequence, mut client) = (runtime::random_u64(), 0, None);
+        let link = runtime::random_u64();
+        let mut sequence = 0;
+        let mut client = None;
         loop {
             let next = self.send_queue.lock().next_batch();
             let Some((batch, waiters)) = next else {

@@ -201,7 +201,8 @@ impl Channels {
     /// Queues a message for its subscribers on this node, and returns their number.
     pub(super) fn deliver(&self, message: &PublishedMessage, steps: &mut StepCount) -> u64 {
         let Some(channel) = &message.channel else { return 0 };
-        let (mut receivers, mut copy) = (0, None::<(Bytes, Bytes)>);
+        let mut receivers = 0;
+        let mut copy = None::<(Bytes, Bytes)>;
         self.for_each_receiver(channel, steps, |kind, subscription, inbox| {
             // A queued message must not keep the whole buffer that it has arrived in.
             let (channel, payload) = copy
@@ -245,7 +246,8 @@ impl Channels {
         steps: &mut StepCount,
         mut visit: impl FnMut(SubscriptionKind, &Bytes, &dyn Inbox),
     ) {
-        let (policy, subscriptions) = (self.access.policy(), self.subscriptions.read());
+        let policy = self.access.policy();
+        let subscriptions = self.subscriptions.read();
         let of_kind = |kind: SubscriptionKind| subscriptions[kind as usize].get(&channel.table);
         let mut visit_permitted = |kind, name: &Bytes, inbox: &dyn Inbox| {
             if policy.may_read(&inbox.caller(), &channel.table, &channel.name) {

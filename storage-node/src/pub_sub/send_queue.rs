@@ -59,7 +59,8 @@ impl SendQueue {
             lost_channels: std::mem::take(&mut self.lost).into_iter().collect(),
             ..DeliverMessagesRequest::default()
         };
-        let (mut waiters, mut bytes) = (Vec::new(), 0);
+        let mut waiters = Vec::new();
+        let mut bytes = 0;
         let mut steps = 0;
         while bytes < BATCH_BYTES
             && steps < BATCH_STEPS

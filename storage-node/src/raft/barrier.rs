@@ -76,10 +76,13 @@ mod tests {
         let checks = Arc::new(AtomicUsize::new(0));
         let gate = Arc::new(Semaphore::new(0));
         let pass = || {
-            let (barrier, checks, gate) = (Arc::clone(&barrier), Arc::clone(&checks), Arc::clone(&gate));
+            let barrier = Arc::clone(&barrier);
+            let checks = Arc::clone(&checks);
+            let gate = Arc::clone(&gate);
             tokio::spawn(async move {
                 let check = move || {
-                    let (checks, gate) = (Arc::clone(&checks), Arc::clone(&gate));
+                    let checks = Arc::clone(&checks);
+                    let gate = Arc::clone(&gate);
                     async move {
                         checks.fetch_add(1, Ordering::SeqCst);
                         gate.acquire().await.unwrap().forget();

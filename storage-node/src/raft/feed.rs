@@ -427,7 +427,8 @@ mod tests {
 
     #[tokio::test]
     async fn subscribers_receive_exactly_the_matching_changes() {
-        let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
+        let feed = Arc::new(Feed::default());
+        let signal = Arc::new(Signal::default());
         feed.publish(fresh(1, "before"), 1);
         let subscribe = |interest| feed.subscribe(&interest, PARTITION, &signal, memory());
         let of_a = subscribe(Interest::Prefix("a".into()));
@@ -450,7 +451,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_drops_its_oldest_changes_and_reports_it() {
-        let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
+        let feed = Arc::new(Feed::default());
+        let signal = Arc::new(Signal::default());
         let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal, memory());
         let count = 10_000;
         for revision in 1..=count {
@@ -467,7 +469,8 @@ mod tests {
 
     #[tokio::test]
     async fn after_a_gap_all_subscribers_must_use_history() {
-        let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
+        let feed = Arc::new(Feed::default());
+        let signal = Arc::new(Signal::default());
         let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal, memory());
         feed.publish(fresh(1, "a"), 1);
         feed.mark_incomplete(50);
@@ -483,7 +486,8 @@ mod tests {
 
     #[tokio::test]
     async fn queues_are_removed_with_the_last_subscriber_and_created_again() {
-        let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
+        let feed = Arc::new(Feed::default());
+        let signal = Arc::new(Signal::default());
         for round in 0..3_u64 {
             let base = round * 10;
             let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal, memory());

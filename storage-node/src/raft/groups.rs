@@ -425,7 +425,9 @@ impl ReplicaOrigin {
     }
 
     fn of(record: &ReplicaRecord) -> Result<Self, GroupsError> {
-        let (group, replica, mut bytes) = (record.group, record.replica, record.bootstrap.clone());
+        let group = record.group;
+        let replica = record.replica;
+        let mut bytes = record.bootstrap.clone();
         let damaged = |why| GroupsError::Record { group, replica, why };
         let revision = Revision(bytes.try_get_u64().map_err(|error| damaged(error.to_string()))?);
         Ok(Self { revision, bootstrap: Bootstrap::decode(group, &bytes).map_err(damaged)? })

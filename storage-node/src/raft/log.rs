@@ -143,7 +143,9 @@ impl Log {
             let open = open.clone();
             move || open.keep_within_budget()
         };
-        let (writer_queue, writer_engine, writer_metrics) = (queue.clone(), engine.clone(), metrics.clone());
+        let writer_queue = queue.clone();
+        let writer_engine = engine.clone();
+        let writer_metrics = metrics.clone();
         let writer = match simulated {
             None => Some(
                 writer::start(writer_queue, writer_engine, writer_metrics, after_batch)
@@ -181,7 +183,8 @@ impl Log {
         if let Some(log) = open.get(&replica).and_then(Weak::upgrade) {
             return Ok(log);
         }
-        let (engine, queue) = (self.engine.clone(), self.queue.clone());
+        let engine = self.engine.clone();
+        let queue = self.queue.clone();
         let budget = self.open.budget.clone();
         let log = ReplicaLog::open(replica, engine, queue, self.cache_bytes_per_replica, budget)?;
         let log = Arc::new(log);

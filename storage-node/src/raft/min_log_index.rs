@@ -106,7 +106,8 @@ impl MinLogIndex {
     /// Rejects files that would replace keys of other groups. Once Raft has accepted a snapshot, it
     /// can no longer be rejected.
     async fn check_keys(&self, files: &Arc<ReceivedFiles>) -> Result<(), String> {
-        let (engine, files) = (Arc::clone(&self.engine), Arc::clone(files));
+        let engine = Arc::clone(&self.engine);
+        let files = Arc::clone(files);
         let covered = threads::blocking(move || engine.key_ranges_of(files.files())).await;
         let covered = covered.map_err(|error| error.to_string())?;
         let group = self.group;

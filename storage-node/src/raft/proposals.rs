@@ -405,7 +405,8 @@ mod tests {
     /// attempt then waited for a leader.
     #[tokio::test(start_paused = true)]
     async fn a_retried_write_that_waited_in_the_queue_is_not_applied_again() {
-        let (applied_at_ms, waited_ms) = (1_000_000, 4_000);
+        let applied_at_ms = 1_000_000;
+        let waited_ms = 4_000;
         let proposals = Proposals::default();
         for attempt in [0, 1] {
             let retry = Retry { client: vec![7; 16].into(), sequence: 1, attempt, ..Retry::default() };

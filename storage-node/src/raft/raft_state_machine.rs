@@ -179,7 +179,9 @@ impl StateMachine {
             + Unpin
             + OptionalSend,
     {
-        let (mut pending, mut applied, mut bytes) = (Vec::new(), 0, 0);
+        let mut pending = Vec::new();
+        let mut applied = 0;
+        let mut bytes = 0;
         let mut turn = ApplyTurn::default();
         let mut reader = self.log.as_ref().map(LogStore::command_reader);
         while let Some(next) = entries.next().await {
@@ -316,7 +318,9 @@ impl StateMachine {
         assert!(meta.last_log_id >= applied, "the snapshot {meta} is older than the state at {applied:?}");
         let _ownership = Arc::clone(&self.ownership).read_owned().await;
         self.applied.expect_any_layout();
-        let (engine, group, bootstrap) = (Arc::clone(&self.engine), self.group, self.bootstrap.clone());
+        let engine = Arc::clone(&self.engine);
+        let group = self.group;
+        let bootstrap = self.bootstrap.clone();
         let (state, membership) = threads::blocking(move || -> StateResult<_> {
             engine.replace(received.files())?;
             Ok((GroupState::load(group, &bootstrap, &*engine)?, read_membership(group, &*engine)?))

@@ -34,7 +34,8 @@ pub struct Waiter<'a> {
 impl Waiters {
     /// Notices changes of these keys from now on.
     pub fn register<'a>(&'a self, keys: &'a [Bytes], since_ms: u64) -> Waiter<'a> {
-        let (mut queues, woken) = (self.0.lock(), Arc::new(Notify::new()));
+        let mut queues = self.0.lock();
+        let woken = Arc::new(Notify::new());
         queues.last_number += 1;
         let position = (since_ms, queues.last_number);
         for key in keys {
@@ -98,7 +99,8 @@ mod tests {
 
     #[test]
     fn the_earliest_waiters_are_woken_one_for_each_element() {
-        let (waiters, keys) = (Waiters::default(), [Bytes::from("a"), Bytes::from("b")]);
+        let waiters = Waiters::default();
+        let keys = [Bytes::from("a"), Bytes::from("b")];
         let all = [30, 10, 20].map(|since_ms| waiters.register(&keys, since_ms));
         waiters.wake(&[("b".into(), 2), ("c".into(), 5)]);
         assert_eq!(all.each_ref().map(|waiter| waiter.woken().now_or_never().is_some()), [false, true, true]);

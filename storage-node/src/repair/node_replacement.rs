@@ -34,7 +34,8 @@ impl Replacements {
         }
         drain::can_replace(&state, &meta.view().observed(), old).map_err(failure::rejected)?;
         if state.is_serving(old) {
-            let (node, state) = (convert::node_bytes(old), NodeState::Draining.into());
+            let node = convert::node_bytes(old);
+            let state = NodeState::Draining.into();
             meta.propose(Command::SetNodeState(SetNodeState { node, state, presumed_dead: false })).await?;
         }
         Ok(())

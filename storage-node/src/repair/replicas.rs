@@ -147,7 +147,8 @@ impl Repair {
         )
         .await;
         let is_suspect = |group: &Group| health_of(group) != Health::Healthy;
-        let (enabled, excluded) = (files.is_empty(), HashSet::new());
+        let enabled = files.is_empty();
+        let excluded = HashSet::new();
         let (_, stopped) = tokio::join!(
             groups.hand_over(is_suspect, &excluded, LEADER_TRANSFER_TIMEOUT),
             self.on_files(move |files| files.set_compactions(enabled)),
@@ -256,8 +257,10 @@ impl Repair {
     }
 
     async fn find_sources(&self, group: Arc<Group>) -> Sources {
-        let (applied, nodes) = (group.report().applied_index, group.nodes());
-        let (mut healthy, mut running) = (Vec::new(), 0);
+        let applied = group.report().applied_index;
+        let nodes = group.nodes();
+        let mut healthy = Vec::new();
+        let mut running = 0;
         for node in nodes.iter().filter(|node| self.is_other_responsive_node(**node)) {
             let report = self.meta_client.report_of(*node, group.group).await;
             let Some(report) = report.filter(|report| !report.is_damaged) else { continue };
@@ -295,7 +298,8 @@ impl Repair {
             return false;
         }
         for group in suspects {
-            let (state, ranges) = (group.pin(), group.applied().ranges());
+            let state = group.pin();
+            let ranges = group.applied().ranges();
             let read = threads::background(move || {
                 ranges.iter().try_for_each(|range| -> StateResult<()> {
                     let mut iterator = state.iterate_uncached(range)?;
@@ -321,7 +325,8 @@ impl Repair {
         files: &[StateFile],
         with_checkpoint: bool,
     ) -> Result<(), GroupsError> {
-        let (groups, damage) = (&self.groups, &self.damage);
+        let groups = &self.groups;
+        let damage = &self.damage;
         let ranges: Vec<KeyRange> = files.iter().map(|file| file.keys.clone()).collect();
         let Some(_ownership) = groups.stop_damaged(damaged, &ranges).await? else {
             damage.record_unusable_state("a damaged file has keys of a partition without a replica");

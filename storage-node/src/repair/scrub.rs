@@ -167,8 +167,9 @@ impl Scrubber {
     }
 
     async fn verify_files_of(&self, node: NodeId) -> VerifiedFiles {
-        let (mut files, mut request, mut failures) =
-            (VerifiedFiles::default(), VerifyFileRequest::default(), 0);
+        let mut files = VerifiedFiles::default();
+        let mut request = VerifyFileRequest::default();
+        let mut failures = 0;
         while failures < ATTEMPTS && self.meta.group().is_some() {
             let began = clock::now();
             match self.node_calls.call(node, &request, STEP_TIMEOUT).await {

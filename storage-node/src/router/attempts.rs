@@ -82,9 +82,11 @@ impl Router {
         let pending = first
             .map(|(id, target)| self.begin_attempt(context, &prepared.permit, id, target, &prepared.kind));
         let pending = (pending, map.revision());
-        let (router, context) = (Arc::clone(self), context.clone());
+        let router = Arc::clone(self);
+        let context = context.clone();
         async move {
-            let (mut attempts, mut unknown) = (Attempts::default(), None);
+            let mut attempts = Attempts::default();
+            let mut unknown = None;
             let result = router
                 .retry_until_done(context, &prepared, bucket, pending, &mut attempts, &mut unknown)
                 .await;
@@ -264,7 +266,8 @@ impl Router {
                 let context = context.clone().with_deadline(deadline);
                 let kind = kind();
                 let user = permit.user();
-                let (operation, writes) = (encoded(&kind), kind.is_write());
+                let operation = encoded(&kind);
+                let writes = kind.is_write();
                 let can_be_abandoned = writes && retries_unknown(&context, &kind);
                 async move {
                     tokio::select! {

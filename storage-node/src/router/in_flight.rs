@@ -74,7 +74,8 @@ mod tests {
     #[tokio::test]
     async fn after_closing_it_is_idle_when_the_last_request_ends() {
         let requests = InFlightRequests::default();
-        let (first, second) = (requests.begin(), requests.begin());
+        let first = requests.begin();
+        let second = requests.begin();
         assert!(!requests.is_closed());
         requests.close();
         let mut idle = Box::pin(requests.wait_idle());

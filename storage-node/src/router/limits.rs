@@ -103,7 +103,8 @@ impl Limits {
 
     fn check_value(&self, value: &[u8]) -> Result<(), Failure> {
         if value.len() > self.value_bytes {
-            let (limit, actual) = (self.value_bytes as u64, value.len() as u64);
+            let limit = self.value_bytes as u64;
+            let actual = value.len() as u64;
             return Err(failure::over_limit(Limit::ValueBytes, limit, actual));
         }
         Ok(())
@@ -144,7 +145,8 @@ impl Limits {
 
     fn check_size(&self, count: usize, bytes: usize) -> Result<(), Failure> {
         if count > self.batch_operations {
-            let (limit, actual) = (self.batch_operations as u64, count as u64);
+            let limit = self.batch_operations as u64;
+            let actual = count as u64;
             return Err(failure::over_limit(Limit::BatchOperations, limit, actual));
         }
         if bytes > self.batch_bytes {
@@ -252,7 +254,8 @@ mod tests {
     }
 
     fn put(key: &str, value: &str) -> OperationKind {
-        let (key, value) = (key.to_owned().into(), value.to_owned().into());
+        let key = key.to_owned().into();
+        let value = value.to_owned().into();
         OperationKind::Put(PutRequest { key, value, ..PutRequest::default() })
     }
 

@@ -63,7 +63,8 @@ impl Numbering {
             Arc::clone(sessions.push_mut(Arc::new(Mutex::new(new))))
         });
         let mut session = shared.lock();
-        let (client, lowest_unacknowledged) = (session.client.clone(), session.lowest_unacknowledged);
+        let client = session.client.clone();
+        let lowest_unacknowledged = session.lowest_unacknowledged;
         let sequence = lowest_unacknowledged + session.writes.len() as u64;
         session.writes.push_back((responses, false));
         session.open_responses += responses;
@@ -93,7 +94,8 @@ mod tests {
     fn a_write_is_acknowledged_only_after_all_earlier_ones() {
         let numbering = Numbering::default();
         let next = || numbering.next(PartitionId(1), 1, false);
-        let (first, second) = (next(), next());
+        let first = next();
+        let second = next();
         drop(second);
         assert_eq!(next().0.lowest_unacknowledged, 1);
         drop(first);

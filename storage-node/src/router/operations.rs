@@ -315,7 +315,8 @@ impl Router {
         if touches.is_none() && number.is_none() {
             return outcome;
         }
-        let (router, context) = (Arc::clone(self), context.clone());
+        let router = Arc::clone(self);
+        let context = context.clone();
         async move {
             let (mut outcome, attempts) = outcome.await;
             drop(number);

@@ -215,7 +215,8 @@ impl Router {
             return Ok(merged);
         }
         let PageScope { limit, reverse, .. } = read.request.scope();
-        let (max_items, max_bytes) = (self.limits().page_items, self.limits().page_bytes);
+        let max_items = self.limits().page_items;
+        let max_bytes = self.limits().page_bytes;
         let limit = if limit == 0 { max_items } else { limit.min(max_items) };
         let map = self.map();
         let partitions = map.map().partitions_of(table);
@@ -297,7 +298,8 @@ impl Router {
         merged.memory.grow_to(request_bytes).map_err(PageError::Failed)?;
         merged.plan.requests += pending.len() as u32;
         let mut pages = stream::iter(pending).buffer_unordered(MAX_CONCURRENT_PARTITIONS);
-        let (max_bytes, mut buffered) = (self.limits().page_bytes, buffered_bytes(parts));
+        let max_bytes = self.limits().page_bytes;
+        let mut buffered = buffered_bytes(parts);
         while let Some(result) = pages.next().await {
             let (index, page) = result?;
             let Some(part) = parts.get_mut(index) else { continue };

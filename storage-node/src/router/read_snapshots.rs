@@ -282,8 +282,8 @@ impl Router {
             holders.extend(partition.replicas.iter().map(|replica| (replica.node, partition.id)));
         }
         holders.remove(&self.parts.node);
-        let (router, context) =
-            (Arc::clone(self), context.clone().with_deadline(clock::now() + HOLDER_TIMEOUT));
+        let router = Arc::clone(self);
+        let context = context.clone().with_deadline(clock::now() + HOLDER_TIMEOUT);
         // A guard can be dropped after the runtime has ended.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         runtime.spawn(async move {

@@ -24,7 +24,8 @@ impl Redaction {
         if !matches!(caller, Caller::User(_)) || !kind.is_write() {
             return None;
         }
-        let (policy, table) = (access.policy(), kind.table());
+        let policy = access.policy();
+        let table = kind.table();
         let is_needed = !policy.may_read(caller, table, &[]);
         is_needed.then(|| Self { policy, caller: caller.clone(), table: table.to_owned() })
     }

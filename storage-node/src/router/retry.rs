@@ -273,7 +273,8 @@ mod tests {
             That::ValueEquals("1".into()),
         ];
         let copy = |replace, remove_source| {
-            let (from, to) = ("k".into(), "l".into());
+            let from = "k".into();
+            let to = "l".into();
             OperationKind::Copy(CopyRequest { from, to, replace, remove_source, ..CopyRequest::default() })
         };
         let get =

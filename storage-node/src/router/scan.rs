@@ -185,7 +185,8 @@ pub(super) async fn read_local(
 /// The range of keys of a scan: the start is included, the end is excluded. An empty end means no
 /// end.
 fn bounds_of(request: &ScanRequest) -> (Bytes, Bytes) {
-    let (mut start, mut end) = (request.start.clone(), request.end.clone());
+    let mut start = request.start.clone();
+    let mut end = request.end.clone();
     if !request.prefix.is_empty() {
         start = start.max(request.prefix.clone());
         let prefix_end = after_prefix(&request.prefix);
@@ -225,7 +226,8 @@ mod tests {
     #[test]
     fn continuing_excludes_the_last_key_in_both_directions() {
         let continued = |last: &'static str, reverse| {
-            let (start, end) = ("a".into(), "c".into());
+            let start = "a".into();
+            let end = "c".into();
             let mut request = ScanPageRequest { start, end, reverse, ..ScanPageRequest::default() };
             let last = IndexPosition { value: Bytes::new(), key: last.into() };
             ScanRequest::continue_after(&mut request, &last);

@@ -73,7 +73,8 @@ impl Router {
         batch: BatchRequest,
     ) -> BoxFuture<'static, ResultKind> {
         let count = batch.operations.len();
-        let (mut valid, mut rejected) = (Vec::with_capacity(count), Vec::new());
+        let mut valid = Vec::with_capacity(count);
+        let mut rejected = Vec::new();
         for (index, operation) in batch.operations.into_iter().enumerate() {
             let unknown = || failure::invalid("this node does not support the type of the operation");
             let known = operation.operation.ok_or_else(unknown);
@@ -107,7 +108,8 @@ impl Router {
         let map = self.map();
         let mut of_partitions: BTreeMap<PartitionId, PartitionBatch> = BTreeMap::new();
         let mut routed = Vec::with_capacity(operations.len());
-        let (mut some_read, mut some_write) = (false, false);
+        let mut some_read = false;
+        let mut some_write = false;
         for (index, kind) in operations {
             let owner = kind.first_key().and_then(|key| map.route(table, key));
             let partition = owner.map_or(PartitionId::META, |owner| owner.id);
@@ -152,7 +154,9 @@ impl Router {
                 push(self.begin_sub_batch(context, permit, table, batch.reads));
                 continue;
             }
-            let (router, context, table) = (Arc::clone(self), context.clone(), table.clone());
+            let router = Arc::clone(self);
+            let context = context.clone();
+            let table = table.clone();
             let turns = Arc::clone(&turns);
             let permit = permit.clone();
             let read = async move {
@@ -191,9 +195,11 @@ impl Router {
         let SubBatch { mut places, operations } = sub_batch;
         let mut prepared = prepare(permit, table, operations);
         let done = self.begin_routed(context, Arc::clone(&prepared));
-        let (router, context) = (Arc::clone(self), context.clone());
+        let router = Arc::clone(self);
+        let context = context.clone();
         async move {
-            let (mut outcome, mut earlier) = (done.await.0, Vec::new());
+            let mut outcome = done.await.0;
+            let mut earlier = Vec::new();
             while let Ok(ResultKind::Batch(response)) = &mut outcome
                 && can_continue(&response.results)
                 && !context.remaining().is_zero()

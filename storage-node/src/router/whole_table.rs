@@ -102,7 +102,8 @@ impl Router {
             let snapshot = &SnapshotHandle::of(None, ttl_ms);
             let _guard = SnapshotGuard { router: self, context, table: id, id: snapshot.id.clone() };
             let pending = stream::iter(partitions.into_iter().map(|(partition, buckets)| {
-                let (router, context) = (Arc::clone(self), context.clone());
+                let router = Arc::clone(self);
+                let context = context.clone();
                 async move {
                     match counting {
                         KeyCounting::Quick => {

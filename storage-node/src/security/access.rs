@@ -105,7 +105,8 @@ impl Transport {
 
     /// The caller of this connection once it has authenticated.
     fn authenticated_caller(&self, name: String, credential: Credential, expires_ms: Option<u64>) -> Caller {
-        let (client, is_secure) = (self.client, self.is_secure());
+        let client = self.client;
+        let is_secure = self.is_secure();
         Caller::User(Arc::new(Login { name, credential, expires_ms, client, is_secure }))
     }
 }
@@ -463,7 +464,8 @@ impl AccessControl {
         let Ok(permit) = Arc::clone(&self.password_checks).acquire_owned().await else { return Ok(false) };
         let holder = UserId::ANONYMOUS.holder(Purpose::Logins);
         let memory = self.password_memory.reserve(holder, PASSWORD_CHECK_BYTES).await;
-        let (password, hash) = (password.to_owned(), hash.to_owned());
+        let password = password.to_owned();
+        let hash = hash.to_owned();
         let is_correct = threads::blocking(move || {
             // The check continues if the client disconnects, so it must keep its permit.
             let _permit = permit;

@@ -113,7 +113,8 @@ impl ChangeRecord<'_> {
     fn log(&self, result: &str) {
         let Self { caller, protocol, call, object, .. } = self;
         let (user, client) = identity(caller);
-        let (client, protocol) = (client.map(|client| client.to_string()), protocol.label());
+        let client = client.map(|client| client.to_string());
+        let protocol = protocol.label();
         tracing::info!(target: "audit", user, client, protocol, call, object, result, "admin change");
     }
 }
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn repeated_refusals_are_counted_and_logged_once_per_interval() {
-        let (mut refusals, start) = (Refusals::default(), clock::now());
+        let mut refusals = Refusals::default();
+        let start = clock::now();
         let refused = |table: usize| {
             let user = proto::v1::User { name: "ann".to_owned(), ..Default::default() };
             let failure = failure::permission_denied(&user, &format!("read table {table}"));

@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn connections_are_counted_for_an_hour_and_clients_are_listed_once() {
-        let (mut clients, start) = (InsecureClients::default(), clock::now());
+        let mut clients = InsecureClients::default();
+        let start = clock::now();
         for _connection in 1..=3 {
             clients.record(Protocol::Redis, [10, 0, 0, 1].into(), start);
         }

@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn a_bucket_fills_at_its_rate_and_makes_up_for_a_large_batch() {
-        let (limits, start) = (RateLimits::default(), clock::now());
+        let limits = RateLimits::default();
+        let start = clock::now();
         let taken = |now| (0..100).filter(|_| limits.take("ann", 10, 1, now).is_ok()).count();
         assert_eq!(taken(start), 10);
         assert_eq!(taken(start + FILL_TIME / 2), 5);
@@ -60,7 +61,8 @@ mod tests {
 
     #[test]
     fn the_number_of_buckets_is_limited() {
-        let (limits, now) = (RateLimits::default(), clock::now());
+        let limits = RateLimits::default();
+        let now = clock::now();
         for key in 0..3 * MAX_BUCKETS {
             limits.take(key, 1, 1, now).unwrap();
         }

@@ -83,7 +83,8 @@ impl Tls {
     /// The certificates of the node. If it lacks those for clients or for peers, it reports no expiry,
     /// because it could not require TLS.
     pub fn report(&self) -> SecurityReport {
-        let (clients, peers) = (self.clients.current(), self.peers.current());
+        let clients = self.clients.current();
+        let peers = self.peers.current();
         let peers_checksum = peers.as_ref().map_or(0, |peers| peers.checksum);
         let certificate_expires_ms =
             clients.zip(peers).map_or(0, |(clients, peers)| clients.expires_ms.min(peers.expires_ms));

@@ -298,7 +298,8 @@ mod tests {
 
     #[test]
     fn a_second_damaged_file_within_a_week_means_a_failing_disk() {
-        let (folder, clock) = (tempfile::tempdir().unwrap(), WallClock::default());
+        let folder = tempfile::tempdir().unwrap();
+        let clock = WallClock::default();
         let open = || Damage::open(folder.path(), clock.clone());
         let damage = open();
         damage.record_state_file(12, "checksum mismatch: stored = 1, computed = 2  in 000012.sst");

@@ -78,7 +78,8 @@ impl DiskMonitor {
     /// Reads the disk usage again, and returns whether the disk is nearly full.
     pub fn refresh(&self) -> io::Result<bool> {
         let disk = rustix::fs::statvfs(&self.path)?;
-        let (free, total) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
+        let free = disk.f_bavail * disk.f_frsize;
+        let total = disk.f_blocks * disk.f_frsize;
         self.free_bytes.store(free, Ordering::Relaxed);
         self.total_bytes.store(total, Ordering::Relaxed);
         let before = self.nearly_full.load(Ordering::Relaxed);

@@ -79,7 +79,8 @@ fn filled(folder: &TempDir, chosen: RocksStateOptions) -> (Arc<RocksState>, u64)
 
 /// Reads keys in a random order. Returns the reads per second.
 fn reads_per_second(state: &RocksState, key: impl Fn(u64) -> Bytes, there: bool) -> u64 {
-    let (began, mut count) = (clock::now(), 0);
+    let began = clock::now();
+    let mut count = 0;
     while began.elapsed() < READ_TIME {
         for _ in 0..1_000 {
             count += 1;
@@ -99,7 +100,8 @@ fn measure_compression_and_mapped_reads() {
         let began = clock::now();
         let (state, written) = filled(&folder, chosen.clone());
         state.compact();
-        let (took, files) = (began.elapsed().as_secs_f64(), state.file_bytes());
+        let took = began.elapsed().as_secs_f64();
+        let files = state.file_bytes();
         drop(state);
         let name = format!("{compression:?}");
         let ratio = written as f64 / files as f64;

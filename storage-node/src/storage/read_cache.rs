@@ -295,7 +295,8 @@ impl StateEngine for ReadCache {
     }
 
     fn replace(&self, files: &[PathBuf]) -> StateResult<()> {
-        let (begun, _running) = (self.begin_any().collect(), self.order.begin_any_write());
+        let begun = self.begin_any().collect();
+        let _running = self.order.begin_any_write();
         let replaced = self.engine.replace(files);
         end(begun);
         replaced
@@ -441,7 +442,8 @@ mod tests {
         thread::scope(|threads| {
             let writers: Vec<_> = (0..2)
                 .map(|writer| {
-                    let (cache, acknowledged) = (&cache, &acknowledged);
+                    let cache = &cache;
+                    let acknowledged = &acknowledged;
                     threads.spawn(move || {
                         for turn in 1..=WRITES {
                             let pair = 2 * (turn % (PAIRS / 2)) + writer;
@@ -453,7 +455,8 @@ mod tests {
                 })
                 .collect();
             for reader in 0..3 {
-                let (acknowledged, ended) = (&acknowledged, &ended);
+                let acknowledged = &acknowledged;
+                let ended = &ended;
                 threads.spawn(move || {
                     let random = &mut SmallRng::seed_from_u64(reader);
                     while !ended.load(Ordering::SeqCst) {

@@ -113,7 +113,8 @@ impl RocksState {
         options.set_paranoid_checks(false);
         let errors = Arc::new(Errors::new(path, Arc::default()));
         let db = DB::open_for_read_only(&options, path, false).map_err(|why| errors.of_open(why))?;
-        let (export_file_bytes, blob_sizes) = (chosen.export_file_bytes, BlobSizes::default());
+        let export_file_bytes = chosen.export_file_bytes;
+        let blob_sizes = BlobSizes::default();
         blob_sizes.update(&db);
         Ok(RocksPinned::of(
             Arc::new(db),
@@ -383,7 +384,8 @@ impl StateEngine for RocksState {
     fn ranges_to_compact(&self, min_bytes: u64, max_range_bytes: u64) -> StateResult<Vec<KeyRange>> {
         let known = self.db.property_value(AGGREGATED_TABLE_PROPERTIES);
         let known = known.map_err(self.failed("does not return its properties"))?.unwrap_or_default();
-        let (records, deletes) = (parse_property(&known, "# entries"), parse_property(&known, "# deletions"));
+        let records = parse_property(&known, "# entries");
+        let deletes = parse_property(&known, "# deletions");
         let bytes_of_each = self.file_bytes() / records.saturating_sub(deletes).max(1);
         if deletes.saturating_mul(bytes_of_each) < min_bytes {
             return Ok(Vec::new());

@@ -93,7 +93,8 @@ fn a_snapshot_replaces_its_own_ranges_and_nothing_else() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap()];
     // The smallest files have one item each, and the largest have all.
     for file_bytes in [1, 500, 64 << 20] {
-        let (source, target) = (open(folders[0].path(), file_bytes), open(folders[1].path(), file_bytes));
+        let source = open(folders[0].path(), file_bytes);
+        let target = open(folders[1].path(), file_bytes);
         write(&*source, some_of_everything(2), b"new");
         write(&*target, some_of_everything(3), b"old");
         target.flush().unwrap();
@@ -204,7 +205,8 @@ fn a_file_without_range_deletions_has_the_range_of_its_keys() {
 #[test]
 fn an_empty_group_empties_its_ranges() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let (source, target) = (open(folders[0].path(), 500), open(folders[1].path(), 500));
+    let source = open(folders[0].path(), 500);
+    let target = open(folders[1].path(), 500);
     write(&*target, some_of_everything(1), b"old");
     let before = all(&*target);
     let scratch = TempDir::new().unwrap();
@@ -217,7 +219,8 @@ fn an_empty_group_empties_its_ranges() {
 #[test]
 fn snapshot_files_are_ingested_together_or_not_at_all() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let (source, target) = (open(folders[0].path(), 200), open(folders[1].path(), 200));
+    let source = open(folders[0].path(), 200);
+    let target = open(folders[1].path(), 200);
     write(&*source, some_of_everything(1), b"new");
     write(&*target, some_of_everything(2), b"old");
     let before = all(&*target);
@@ -257,7 +260,8 @@ fn flushed_reads_ignore_what_is_not_flushed() {
 
 #[test]
 fn a_state_in_memory_ingests_a_snapshot_too() {
-    let (source, target) = (MemoryState::new(), MemoryState::new());
+    let source = MemoryState::new();
+    let target = MemoryState::new();
     write(&*source, some_of_everything(2), b"new");
     write(&*target, some_of_everything(3), b"old");
     let before = all(&*target);
@@ -359,7 +363,8 @@ fn compression_reduces_the_size_of_files() {
 #[test]
 fn imported_files_have_the_chosen_compression() {
     let bytes = COMPRESSIONS.map(|compression| {
-        let (folder, scratch) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let folder = TempDir::new().unwrap();
+        let scratch = TempDir::new().unwrap();
         let chosen = RocksStateOptions { compression, ..RocksStateOptions::default() };
         let state = RocksState::open(folder.path(), chosen).unwrap();
         let items = (0..10_000_u32).map(|number| {

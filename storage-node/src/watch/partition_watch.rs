@@ -282,7 +282,8 @@ impl PartitionWatch {
         let buckets = self.partition.buckets;
         let watched = self.check_ownership(&*pinned)?.map(|owned| Descriptor { buckets, ..owned });
         let progress = Progress::read(&*pinned, self.partition.id)?;
-        let (clock_ms, counter) = (progress.clock_ms, progress.counter);
+        let clock_ms = progress.clock_ms;
+        let counter = progress.counter;
         let snapshot = ItemSnapshot {
             pinned,
             clock_ms,
@@ -325,7 +326,8 @@ impl PartitionWatch {
         // A replica that is behind may own more buckets than the partition has according to the
         // watch.
         let changes = page.changes.iter().filter(|seen| self.partition.buckets.contains(seen.bucket));
-        let (mut events, mut matches) = (Vec::<Event>::new(), 0);
+        let mut events = Vec::<Event>::new();
+        let mut matches = 0;
         for event in changes.filter_map(|seen| self.event_of(seen)) {
             if let Some(last) =
                 events.last().filter(|last| matches > MAX_PAGE_MATCHES && last.revision < event.revision)
@@ -405,7 +407,8 @@ impl PartitionWatch {
 
     fn read_items(&mut self, mut items: ItemSnapshot) -> Result<EventBatch, WatchEnd> {
         let bounds = self.bounds();
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         loop {
             let bucket = items.remaining.first;
             let bucket_range = keys::items_of(self.partition.table, bucket);

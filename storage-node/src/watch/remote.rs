@@ -65,7 +65,9 @@ impl RemoteWatch {
             items_from: items_from.unwrap_or(0),
             messages: watched.subject == Subject::Messages,
         };
-        let (peers, partition, signal) = (Arc::clone(router.peers()), watched.id, Arc::clone(signal));
+        let peers = Arc::clone(router.peers());
+        let partition = watched.id;
+        let signal = Arc::clone(signal);
         let mut memory = PartialResults::new(&router.admission().pools.requests, watched.holder());
         let receive = async move {
             // The signal is raised however the stream ends, so that the watch notices it.
@@ -73,7 +75,9 @@ impl RemoteWatch {
             let Some(mut client) = peers.dial(node).await else { return };
             let Ok(responses) = client.watch_partition(request).await else { return };
             let mut responses = responses.into_inner();
-            let (started, mut awaits_items, mut delay) = (clock::now(), items_from.is_some(), Duration::ZERO);
+            let started = clock::now();
+            let mut awaits_items = items_from.is_some();
+            let mut delay = Duration::ZERO;
             while let Ok(place) = send.reserve().await {
                 let response = match responses.message().await {
                     Ok(Some(response)) if memory.grow_to(buffered_bytes(&response)).is_ok() => response,

@@ -202,7 +202,8 @@ impl Watch {
             let buckets: Vec<_> =
                 partitions.iter().map(|partition| (partition.id, partition.buckets)).collect();
             let pending = stream::iter(buckets.into_iter().map(|(id, buckets)| {
-                let (router, context) = (Arc::clone(&self.router), context.clone());
+                let router = Arc::clone(&self.router);
+                let context = context.clone();
                 let enables_history = self.subject == Subject::Changes;
                 async move { router.revision_of(&context, permit, id, buckets, enables_history).await }
             }));
@@ -283,7 +284,8 @@ impl Watch {
     fn register_interest(&mut self, wire: Wire) -> Result<WatchedInterest, Failure> {
         self.router.access().check(self.protocol, &self.caller, read_of(&self.table, &wire))?;
         if self.interests.len() >= MAX_INTERESTS {
-            let (limit, actual) = (MAX_INTERESTS as u64, self.interests.len() as u64 + 1);
+            let limit = MAX_INTERESTS as u64;
+            let actual = self.interests.len() as u64 + 1;
             return Err(failure::over_limit(Limit::WatchInterests, limit, actual));
         }
         if wire.before && !self.keeps_before {

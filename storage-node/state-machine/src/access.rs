@@ -340,7 +340,8 @@ mod tests {
     }
 
     fn login(byte: u8, expires_ms: Option<u64>) -> Caller {
-        let (name, credential) = ("ann".to_owned(), credential(byte));
+        let name = "ann".to_owned();
+        let credential = credential(byte);
         Caller::User(Arc::new(Login { name, credential, expires_ms, client: None, is_secure: true }))
     }
 
@@ -395,7 +396,8 @@ mod tests {
         assert_eq!(code(SecurityMode::Open, login(1, Some(6))), Ok(()));
         assert_eq!(code(SecurityMode::Open, login(1, Some(5))), Err(Code::Unauthenticated), "it has expired");
         let plain = || {
-            let (name, credential) = ("ann".to_owned(), credential(1));
+            let name = "ann".to_owned();
+            let credential = credential(1);
             let login = Login { name, credential, expires_ms: None, client: None, is_secure: false };
             Caller::User(Arc::new(login))
         };

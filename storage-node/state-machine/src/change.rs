@@ -197,7 +197,9 @@ impl StoredChange {
         };
         let what = match kind & !(HAS_BEFORE | HAS_EVENTS) {
             put if put & !HAS_TREE_NODES == PUT => {
-                let (key, item, before) = (take_block(bytes)?, item(bytes)?, before(bytes)?);
+                let key = take_block(bytes)?;
+                let item = item(bytes)?;
+                let before = before(bytes)?;
                 let tree_nodes = if put == PUT { Vec::new() } else { take_tree_nodes(bytes)? };
                 ChangeKind::Put { key, item, before, tree_nodes }
             }

@@ -121,7 +121,8 @@ impl UnsavedChanges {
         let all = Interest::Prefix(Bytes::new());
         while self.runs.iter().any(|(_, run)| run.revision < self.last_revision()) {
             let positions = self.runs.iter().map(|(buckets, run)| {
-                let (buckets, after) = (*buckets, run.revision);
+                let buckets = *buckets;
+                let after = run.revision;
                 RangePosition { buckets, after }
             });
             let positions: Vec<_> = positions.collect();
@@ -260,7 +261,8 @@ impl RestoredChanges {
         item: Option<RestoredItem>,
         tree_nodes: Vec<BackupTreeNodeChange>,
     ) {
-        let (tree_node_count, key_bytes) = (item.as_ref().map_or(0, |item| item.tree_node_count), key.len());
+        let tree_node_count = item.as_ref().map_or(0, |item| item.tree_node_count);
+        let key_bytes = key.len();
         let unchanged =
             KeyChanges { item: None, lowest_tree_node_count: u64::MAX, tree_nodes: BTreeMap::new() };
         let changed = self.items.entry((bucket, key)).or_insert(unchanged);

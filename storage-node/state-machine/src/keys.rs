@@ -177,7 +177,8 @@ pub fn is_item(key: &[u8]) -> bool {
 /// Whether a range may contain items. It contains none if it lies within one bucket and after the
 /// bucket's items.
 pub fn may_have_items(run: &KeyRange) -> bool {
-    let (start, end) = (run.start.get(..PREFIX_BYTES), run.end.get(..PREFIX_BYTES));
+    let start = run.start.get(..PREFIX_BYTES);
+    let end = run.end.get(..PREFIX_BYTES);
     let (Some([bucket @ .., kind]), Some([same @ .., _])) = (start, end) else { return true };
     bucket != same || *kind <= ITEM
 }

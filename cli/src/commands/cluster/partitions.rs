@@ -112,7 +112,8 @@ mod tests {
         let nodes = [node(1, false), node(2, false), node(3, true), node(4, true), node(5, true)];
         let listed = partitions_from_map(&map, &nodes, "orders").unwrap();
         let problems: Vec<_> = listed.iter().map(|partition| partition.problem.as_str()).collect();
-        let (none, one) = ("1 of 3 replicas reachable: no majority", "2 of 3 replicas reachable");
+        let none = "1 of 3 replicas reachable: no majority";
+        let one = "2 of 3 replicas reachable";
         assert_eq!(problems, [none, "", one]);
         assert!(listed[0].entry.as_ref().unwrap().leader.is_empty(), "the leader is unreachable");
         assert_eq!(partitions_from_map(&map, &nodes, "others"), Err(Error::UnknownTable("others".into())));

@@ -97,7 +97,8 @@ impl Recover {
         let status = admin.status(StatusRequest { source: StatusSource::AnyNode.into() }).await?;
         let lost = self.lost.iter().map(|name| node_id(name, &status)).collect::<Result<Vec<_>, _>>()?;
         if !self.accept_data_loss {
-            let (text, lost) = (self.metadata_text(address, global), &self.lost);
+            let text = self.metadata_text(address, global);
+            let lost = &self.lost;
             out.show(|| text, || json!({"metadataFrom": address, "lost": lost}))?;
             return Ok(false);
         }
@@ -107,7 +108,8 @@ impl Recover {
     }
 
     fn metadata_text(&self, address: &str, global: &Global) -> String {
-        let (lost, context) = (self.lost.join(","), context_flag(global));
+        let lost = self.lost.join(",");
+        let context = context_flag(global);
         format!(
             "The metadata would continue from the node at {address}. Changes of tables, settings and users are lost \
              if only these nodes had them: {lost}.\nNothing was changed. To do this:\n  trilith cluster recover \
@@ -119,7 +121,9 @@ impl Recover {
     fn next_command(&self, response: &RecoverResponse, global: &Global) -> String {
         let is_empty = response.partitions.iter().any(|partition| partition.replica == 0);
         let accept_empty = if is_empty { " --accept-empty" } else { "" };
-        let (lost, plan, context) = (self.lost.join(","), response.plan, context_flag(global));
+        let lost = self.lost.join(",");
+        let plan = response.plan;
+        let context = context_flag(global);
         format!(
             "trilith cluster recover --lost {lost} --plan {plan:08x} --accept-data-loss{accept_empty}{context}"
         )

@@ -133,7 +133,8 @@ fn parse(file: &Path, text: &str) -> anyhow::Result<BTreeMap<String, String>> {
         Value::Mapping(entries) => entries,
         _ => bail!("{} is not a list of settings: write one `name: value` per line", file.display()),
     };
-    let (mut settings, mut errors) = (BTreeMap::new(), Vec::new());
+    let mut settings = BTreeMap::new();
+    let mut errors = Vec::new();
     for (name, value) in &entries {
         match (name.as_str(), setting_text(value)) {
             (Some(name), Some(value)) => {

@@ -27,7 +27,8 @@ mod tests {
 
     #[test]
     fn the_first_match_is_used() {
-        let (empty, full) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let empty = tempfile::tempdir().unwrap();
+        let full = tempfile::tempdir().unwrap();
         std::fs::write(full.path().join(NAME), "").unwrap();
         let folders = [empty.path().to_owned(), full.path().to_owned()];
         assert_eq!(search(folders.into_iter()), Some(full.path().join(NAME)));

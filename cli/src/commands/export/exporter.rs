@@ -119,7 +119,8 @@ impl Exporter {
     }
 
     async fn add_page(&mut self, table: &Table, page: Page) -> anyhow::Result<()> {
-        let (mut items, mut prefetched) = (page.items.into_iter(), VecDeque::new());
+        let mut items = page.items.into_iter();
+        let mut prefetched = VecDeque::new();
         while let Some(item) = items.next() {
             if !item.content().is_collection() {
                 self.add_item(&FileItem::from(item));
@@ -163,8 +164,10 @@ impl Exporter {
         key: Bytes,
         content: ContentKind,
     ) -> anyhow::Result<()> {
-        let (name, version) = (show_key(&key), version_of(table, &key).await?);
-        let (mut builder, mut cursor) = (None, Bytes::new());
+        let name = show_key(&key);
+        let version = version_of(table, &key).await?;
+        let mut builder = None;
+        let mut cursor = Bytes::new();
         let mut parts = loop {
             let page = read_elements(table, key.clone(), cursor).await?;
             let Some(page) = page.filter(|page| page.content == content) else {

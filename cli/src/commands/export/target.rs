@@ -152,7 +152,8 @@ impl Target {
     /// Prints how to resume the export, or removes the file if it is empty.
     pub fn print_resume_hint(&self) {
         let Self::File(partial) = self else { return };
-        let (name, progress) = (partial_path(&partial.path), checkpoint_path(&partial.path));
+        let name = partial_path(&partial.path);
+        let progress = checkpoint_path(&partial.path);
         if progress.exists() {
             note(format_args!(
                 "the partial export is in {}; to continue, run the same command with --resume",

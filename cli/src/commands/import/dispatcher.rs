@@ -178,7 +178,9 @@ impl Dispatcher {
             let id = open.as_ref().map_or_else(rand::random, |open| open.id);
             if part.has_more {
                 let chunk = open.map_or_else(|| self.tracker.open_chunk(place), |open| open.chunk);
-                let (key, content, next_part) = (item.key.clone(), item.content, part.number + 1);
+                let key = item.key.clone();
+                let content = item.content;
+                let next_part = part.number + 1;
                 self.collection = Some(OpenCollection { key, content, next_part, id, place, chunk });
             } else if let Some(open) = open {
                 self.tracker.close_chunk(open.chunk, Counts::default(), None);

@@ -173,7 +173,8 @@ impl RedisReader {
 
     /// Requests the next collections. The server holds their dumps in memory until they are read.
     fn request_dumps(&mut self) -> io::Result<()> {
-        let (mut commands, mut bytes) = (Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut bytes = 0;
         while bytes < VALUES_BYTES
             && let Some((key, size)) = self.collections.pop_front()
         {
@@ -217,7 +218,9 @@ impl RedisReader {
     /// Requests the next values and their TTLs.
     fn read_values(&mut self) -> io::Result<()> {
         let at = Location::ScannedKeys(self.scanned);
-        let (mut commands, mut keys, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         while bytes < VALUES_BYTES
             && let Some((key, length)) = self.strings.pop_front()
         {
@@ -232,7 +235,8 @@ impl RedisReader {
         }
         self.connection.send(&commands)?;
         for key in keys {
-            let (value, ttl) = (self.connection.optional_string()?, self.connection.integer()?);
+            let value = self.connection.optional_string()?;
+            let ttl = self.connection.integer()?;
             // The TTL is -1 if the key has none, and -2 if the key no longer exists.
             if let Some(value) = value
                 && ttl >= -1

@@ -60,7 +60,8 @@ pub fn print_left_out(left_out: &BTreeMap<Omission, LeftOutKeys>) {
     for (why, LeftOutKeys { count, examples }) in left_out {
         let keys = if *count == 1 { "key" } else { "keys" };
         let more = if *count > examples.len() as u64 { ", …" } else { "" };
-        let (count, examples) = (show_count(*count), examples.join(", "));
+        let count = show_count(*count);
+        let examples = examples.join(", ");
         note(format_args!("not imported: {count} {keys} {why}: {examples}{more}"));
     }
 }

@@ -212,7 +212,8 @@ impl Import {
 
 fn connect(url: &str, pass: Pass, global: &Global) -> anyhow::Result<Source> {
     let mut reader = RedisReader::connect(url)?;
-    let (name, from) = (reader.name().to_owned(), reader.position());
+    let name = reader.name().to_owned();
+    let from = reader.position();
     let end = reader.select(pass.database).map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
     let table = choose_table(pass.database, global);
     if pass.is_first

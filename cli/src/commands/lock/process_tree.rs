@@ -103,6 +103,8 @@ fn read(pid: Pid) -> Option<(Process, Option<Pid>)> {
     let stat = String::from_utf8_lossy(&stat);
     // The name of the program is in parentheses, and may contain any character. See proc_pid_stat(5).
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let (state, parent, start_time) = (fields.next()?, fields.next()?, fields.nth(17)?.parse().ok()?);
+    let state = fields.next()?;
+    let parent = fields.next()?;
+    let start_time = fields.nth(17)?.parse().ok()?;
     (state != "Z").then(|| (Process { pid, start_time }, parse_pid(parent)))
 }

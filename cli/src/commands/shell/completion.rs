@@ -65,7 +65,9 @@ impl Completion {
         if matches!(last, Some("-t" | "--table")) || (words.len() == 1 && last == Some("use")) {
             return Candidates::Table;
         }
-        let (mut command, mut positional, mut is_flag_value) = (&self.grammar, 0, false);
+        let mut command = &self.grammar;
+        let mut positional = 0;
+        let mut is_flag_value = false;
         for word in words {
             if std::mem::replace(&mut is_flag_value, takes_value(command, word)) {
                 continue;

@@ -31,7 +31,8 @@ pub fn command() -> clap::Command {
 pub fn parse(words: Vec<OsString>, session: &Global) -> Result<Arguments, clap::Error> {
     let (mut arguments, matches) = Arguments::read(command(), words).map_err(with_help)?;
     let is_set = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
-    let (global, session) = (&mut arguments.global, session.clone());
+    let global = &mut arguments.global;
+    let session = session.clone();
     if !is_set("endpoint") && !is_set("context") {
         global.endpoint = session.endpoint;
         global.access = session.access;

@@ -99,7 +99,8 @@ fn with_argument(mut words: Vec<OsString>, document: Vec<u8>) -> Vec<OsString> {
 /// for other lines, and if `<<` is inside quotes or a comment.
 fn here_document(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let at = text.windows(2).rposition(|pair| pair == b"<<")?;
-    let (before, end) = (text.get(..at)?, text.get(at + 2..)?.trim_ascii_end());
+    let before = text.get(..at)?;
+    let end = text.get(at + 2..)?.trim_ascii_end();
     let is_word = !end.is_empty() && end.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     let apart = before.last().is_some_and(|byte| byte.is_ascii_whitespace());
     (is_word && apart && words_of(before).is_some() && !ends_in_comment(before)).then_some((before, end))

@@ -49,7 +49,8 @@ impl FromStr for Index {
                 return Err(format!("unknown type {other:?}: use string, number, bool or timestamp"));
             }
         };
-        let (mut unique, mut sparse) = (false, false);
+        let mut unique = false;
+        let mut sparse = false;
         for word in words {
             match word {
                 "unique" => unique = true,
@@ -57,7 +58,8 @@ impl FromStr for Index {
                 other => return Err(format!("unknown option {other:?}: use unique or sparse")),
             }
         }
-        let (name, path) = (name.to_owned(), path.to_owned());
+        let name = name.to_owned();
+        let path = path.to_owned();
         Ok(Self(IndexSettings { id: 0, name, path, r#type: kind.into(), unique, sparse }))
     }
 }

@@ -9,7 +9,8 @@ pub fn text(restore: &RestoreProgress) -> String {
     let RestoreProgress { bytes, total_bytes, left_ms, problem, .. } = restore;
     let left = if *left_ms > 0 { format!(", {} left", show_ms(*left_ms)) } else { String::new() };
     let problem = if problem.is_empty() { String::new() } else { format!("\nno progress: {problem}") };
-    let (bytes, total_bytes) = (show_bytes(*bytes), show_bytes(*total_bytes));
+    let bytes = show_bytes(*bytes);
+    let total_bytes = show_bytes(*total_bytes);
     format!("This table is being restored: {bytes} of {total_bytes}{left}{problem}\n\n")
 }
 

@@ -166,7 +166,8 @@ fn a_dump_is_read_to_its_end() {
 
 #[test]
 fn strings_are_read_and_some_keys_are_left_out() {
-    let (mut items, mut left_out) = (BTreeMap::new(), BTreeMap::<String, Vec<Bytes>>::new());
+    let mut items = BTreeMap::new();
+    let mut left_out = BTreeMap::<String, Vec<Bytes>>::new();
     for found in read(FILE, 0, None) {
         match found {
             Ok((_, item)) if item.part.is_some() => {}

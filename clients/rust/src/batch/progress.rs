@@ -62,7 +62,8 @@ impl<'a> Progress<'a> {
             if state.settled {
                 continue;
             }
-            let (key, reads) = (&operation.key()[..], !operation.is_write());
+            let key = &operation.key()[..];
+            let reads = !operation.is_write();
             let is_late = reads && order.last_ambiguous.get(key).is_some_and(|last| *last > index);
             let (result, settled) = match result {
                 Ok(_) if is_late => (Err(read_late()), true),

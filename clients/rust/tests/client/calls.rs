@@ -140,7 +140,8 @@ async fn keys_go_to_the_leader_that_the_map_names() {
     let client = Client::connect(vec![cluster.nodes[0].address()], options).await.unwrap();
     let table = client.table("");
     // `bar` is in the first half of the buckets and `foo` in the second.
-    let (bar, foo) = (&cluster.nodes[1], &cluster.nodes[2]);
+    let bar = &cluster.nodes[1];
+    let foo = &cluster.nodes[2];
     eventually("the client uses the map", || async {
         table.get("bar").await.unwrap();
         !bar.received().is_empty()

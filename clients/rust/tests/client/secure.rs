@@ -42,7 +42,8 @@ async fn a_client_on_a_socket_stays_there() {
 async fn a_client_verifies_the_certificate_of_a_node() {
     let cluster = Cluster::of(1).await;
     let generate = || rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let (own, other) = (generate(), generate());
+    let own = generate();
+    let other = generate();
     #[expect(deprecated, reason = "ring has no post-quantum key exchange: see docs/operating/security.md")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();

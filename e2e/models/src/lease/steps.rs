@@ -74,7 +74,8 @@ impl Lease {
     /// vote for another candidate even if its followers acknowledge it. This only adds changes of
     /// leaders, and does not extend any lease.
     pub(super) fn vote(group: &mut Group, by: usize, to: usize) -> bool {
-        let (voter, candidate) = (group.replicas[by], group.replicas[to]);
+        let voter = group.replicas[by];
+        let candidate = group.replicas[to];
         let Role::Candidate { by_transfer } = candidate.role else { return false };
         let bound = voter.abstains_for > 0 && !by_transfer;
         if voter.abstains() || bound || voter.term >= candidate.term || voter.written > candidate.written {
@@ -88,7 +89,8 @@ impl Lease {
             role: Role::Follower,
             ..voter
         };
-        let (acknowledged, in_flight) = ([0; REPLICAS], [false; REPLICAS]);
+        let acknowledged = [0; REPLICAS];
+        let in_flight = [false; REPLICAS];
         group.replicas[to].committed = true;
         group.replicas[to].role = Role::Leader { serves: false, handed_over: false, acknowledged, in_flight };
         true

@@ -39,7 +39,8 @@ impl Cluster {
             return false;
         }
         self.log.push(next);
-        let (leader, entries) = (self.leader, self.log.len());
+        let leader = self.leader;
+        let entries = self.log.len();
         for disk in self.disks.iter_mut().flatten().filter(|disk| Some(disk.id) == leader) {
             disk.entries = entries;
         }
@@ -56,7 +57,8 @@ impl Cluster {
     }
 
     pub(super) fn replicate(&mut self, at: usize) -> bool {
-        let (members, entries) = (self.in_force().all(), self.log.len());
+        let members = self.in_force().all();
+        let entries = self.log.len();
         let Some(disk) = &mut self.disks[at] else { return false };
         if self.leader.is_none() || disk.entries == entries || !members.has(disk.id) {
             return false;

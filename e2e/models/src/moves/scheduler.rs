@@ -44,7 +44,9 @@ pub fn next_step(cluster: &Cluster, view: &LeaderReport) -> Option<SchedulerActi
 
 /// The record that aborts a move whose target node is considered lost.
 pub fn abort(cluster: &Cluster) -> Option<SchedulerAction> {
-    let (order, from, to) = (cluster.orders_left, cluster.order.stage, Stage::CleaningUp);
+    let order = cluster.orders_left;
+    let from = cluster.order.stage;
+    let to = Stage::CleaningUp;
     let may_fail = matches!(from, Stage::CatchingUp | Stage::Switching);
     may_fail.then_some(SchedulerAction::Record { order, from, to, fails: true })
 }

@@ -163,7 +163,8 @@ impl Driver {
             }
             Call::Watch(watch) => watch_events(table, watch, id).await?,
             Call::Lock(acquire) => {
-                let (key, options) = (acquire.key.0.clone(), acquire.options());
+                let key = acquire.key.0.clone();
+                let options = acquire.options();
                 let lock = match duration(acquire.wait_ms) {
                     None => Some(table.lock(key, options).await?),
                     Some(Duration::ZERO) => table.try_lock(key, options).await?,
@@ -172,7 +173,8 @@ impl Driver {
                 self.keep(acquire.handle, lock)
             }
             Call::Campaign(acquire) => {
-                let (election, options) = (table.election(acquire.key.0.clone()), acquire.options());
+                let election = table.election(acquire.key.0.clone());
+                let options = acquire.options();
                 let lock = match duration(acquire.wait_ms) {
                     None => Some(election.campaign(options.value, options.ttl).await?),
                     Some(wait) => election.try_campaign_for(options.value, options.ttl, wait).await?,
@@ -251,7 +253,8 @@ async fn watch_events(table: &Table, call: calls::Watch, id: u64) -> Result<Valu
     let mut watch = table.watch(call.into_options()?);
     watch.begin().await?;
     println!("{}", json!({ "id": id, "watching": true }));
-    let (mut events, mut token) = (Vec::new(), JsonBytes::default());
+    let mut events = Vec::new();
+    let mut token = JsonBytes::default();
     while events.len() < count {
         let changes = watch.next().await?;
         token = JsonBytes(changes.token.clone());

@@ -105,7 +105,8 @@ impl Scenario {
 
     /// Replaces the cluster, and restores the last one with its name, as the operator does.
     pub(super) async fn lose_cluster(&mut self) -> anyhow::Result<()> {
-        let (lost, known) = (self.cluster, self.tables.len());
+        let lost = self.cluster;
+        let known = self.tables.len();
         (self.cluster, self.marks) = (lost + 1, Vec::new());
         self.interrupt(Outage::Loss { successor: self.cluster }).await?;
         let source = Some(BackupSource { cluster_name: BACKUP_NAME.to_owned(), ..BackupSource::default() });
@@ -171,7 +172,8 @@ impl Scenario {
             to: to.to_owned(),
             ..RestoreTableRequest::default()
         };
-        let (mut result, mut exists) = (Err(String::new()), false);
+        let mut result = Err(String::new());
+        let mut exists = false;
         for _ in 0..ATTEMPTS {
             if let Err(error) = self.admin().restore_table(request.clone()).await {
                 result = Err(self.clear_error(error)?);

@@ -67,7 +67,8 @@ impl ModelTable {
     /// Checks that restored items are those of the reported time.
     pub fn check_items(&self, restore: &TableRestore, items: &Items) -> anyhow::Result<()> {
         ensure!(restore.items == Some(items.len() as u64), "the table has {} items", items.len());
-        let (from_ms, to_ms) = (restore.time_ms, restore.until_ms.max(restore.time_ms));
+        let from_ms = restore.time_ms;
+        let to_ms = restore.until_ms.max(restore.time_ms);
         let first = self.restored.clone().unwrap_or_default();
         let written = self.writes.iter().map(|write| &write.key);
         for key in written.chain(first.keys()).chain(items.keys()).collect::<BTreeSet<_>>() {

@@ -57,7 +57,8 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
         let current = Rc::clone(&current);
         sim.host(site.name.clone(), move || Rc::clone(&current.borrow()[number]).run());
     }
-    let (outage, trace) = (Rc::new(Cell::new(None)), Rc::clone(trace));
+    let outage = Rc::new(Cell::new(None));
+    let trace = Rc::clone(trace);
     let setup = Setup {
         nodes,
         has_retention: keep.is_some(),

@@ -10,7 +10,8 @@ use anyhow::Context as _;
 
 fn is_found(bug: &str, first_seed: u32, seeds: u32) -> anyhow::Result<()> {
     let mut simulation = Command::new(env!("CARGO_BIN_EXE_trilith-simulation"));
-    let (first_seed, runs) = (first_seed.to_string(), seeds.to_string());
+    let first_seed = first_seed.to_string();
+    let runs = seeds.to_string();
     let run =
         simulation.args(["--seed", &first_seed, "--runs", &runs, "--at-once", "1", "--bug", bug]).output()?;
     let output = String::from_utf8_lossy(&run.stdout);

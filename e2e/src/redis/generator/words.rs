@@ -152,8 +152,8 @@ impl Generator {
             5 => self.number(),
             6 => format!("{}", self.random.random_range(-1.0e6..1.0e6_f64)).into_bytes(),
             _ => {
-                let (whole, part) =
-                    (self.random.random_range(-999..999_i32), self.random.random_range(0..1_000));
+                let whole = self.random.random_range(-999..999_i32);
+                let part = self.random.random_range(0..1_000);
                 format!("{whole}.{part}").into_bytes()
             }
         }

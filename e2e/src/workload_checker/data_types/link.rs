@@ -147,7 +147,8 @@ impl RedisLink {
 /// The keys that the index finds for a city.
 pub async fn keys_in_city(table: &Table, city: &str) -> Result<Vec<String>, Error> {
     let options = QueryOptions { filter: QueryFilter::Equals(city.to_owned()), ..QueryOptions::default() };
-    let (mut query, mut keys) = (table.query(INDEX, &options), Vec::new());
+    let mut query = table.query(INDEX, &options);
+    let mut keys = Vec::new();
     while let Some(page) = query.next_page().await {
         for item in page?.items {
             keys.push(String::from_utf8_lossy(&item.key).into_owned());

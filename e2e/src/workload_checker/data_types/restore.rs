@@ -82,7 +82,8 @@ impl DataTypes {
     /// Restores a state, and compares it. This fails until the state is saved and its restore is complete:
     /// call it again then.
     pub async fn restore(&self, point: &RestorePoint) -> anyhow::Result<Comparison> {
-        let (admin, mut comparison) = (self.admin(), Comparison::default());
+        let admin = self.admin();
+        let mut comparison = Comparison::default();
         for table in point.tables.keys() {
             comparison.backups.insert(restore(&admin, point, table).await?);
         }
@@ -144,13 +145,15 @@ impl Comparison {
         self.items += found.items.len();
         self.elements += found.items.values().map(|item| item.elements).sum::<usize>();
         for key in found.items.keys().chain(expected.items.keys()).collect::<BTreeSet<_>>() {
-            let (found, expected) = (found.items.get(key), expected.items.get(key));
+            let found = found.items.get(key);
+            let expected = expected.items.get(key);
             if found != expected {
                 self.differences.push(format!("{key} of {table} is {found:?}, expected {expected:?}"));
             }
         }
         if found.index != expected.index {
-            let (found, expected) = (&found.index, &expected.index);
+            let found = &found.index;
+            let expected = &expected.index;
             self.differences.push(format!("the index of {table} has {found:?}, expected {expected:?}"));
         }
         self.differences.truncate(MAX_REPORTED);

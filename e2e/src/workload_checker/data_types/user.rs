@@ -27,7 +27,8 @@ impl User {
             text.map(|text| text.trim_end().to_owned())
                 .with_context(|| format!("cannot read the file {name}"))
         };
-        let (mut roots, authorities) = (RootCertStore::empty(), read("ca.crt")? + "\n");
+        let mut roots = RootCertStore::empty();
+        let authorities = read("ca.crt")? + "\n";
         for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
             roots.add(certificate.ok().context("ca.crt is invalid")?)?;
         }

@@ -87,7 +87,8 @@ impl Worker {
     async fn step(&mut self, key: &mut Key) -> Result<(), Failure> {
         self.verify(key).await?;
         self.writes += 1;
-        let (name, before) = (key.name(), key.elements.clone());
+        let name = key.name();
+        let before = key.elements.clone();
         let change = model::next_change((key.kind, key.size), &name, before, self.writes, &mut self.random);
         let result = self.link.write(&name, &change).await;
         match &result {
@@ -131,7 +132,8 @@ impl Worker {
             }
             None => {}
         }
-        let (indexed, expected) = (self.link.indexed_cities(&name).await?, key.cities());
+        let indexed = self.link.indexed_cities(&name).await?;
+        let expected = key.cities();
         if indexed != expected {
             self.record_violation(format!("the index has {name} in {indexed:?}, not in {expected:?}"));
         } else if !key.elements.is_empty() {

@@ -23,7 +23,8 @@ async fn backups_are_created_restored_and_deleted_in_azure() -> anyhow::Result<(
     let prepare = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/prepare.sh");
     let installed = run(prepare, &["azurite"], b"").await?.success()?;
     let modules = format!("{}/node_modules", installed.trim().strip_prefix("azurite ").context("no folder")?);
-    let (folder, port) = (tempfile::tempdir()?, network::free_port()?);
+    let folder = tempfile::tempdir()?;
+    let port = network::free_port()?;
     let flags = format!("--blobPort {port} --inMemoryPersistence --disableTelemetry --skipApiVersionCheck");
     let program = format!("{modules}/.bin/azurite-blob");
     let command: Vec<_> = [program.as_str()].into_iter().chain(flags.split(' ')).map(str::to_owned).collect();
@@ -45,7 +46,8 @@ async fn backups_are_created_restored_and_deleted_in_azure() -> anyhow::Result<(
     let arguments = vec!["--backup-credentials".to_owned(), credentials.path().display().to_string()];
     let cluster =
         Cluster::form(ClusterOptions { partitions: 0, arguments, ..ClusterOptions::default() }).await?;
-    let (admin, endpoints) = (admin(&cluster)?, cluster.endpoints());
+    let admin = admin(&cluster)?;
+    let endpoints = cluster.endpoints();
     let trilith = async |words: &[&str]| trilith(&endpoints, words).await?.success();
     trilith(&["backup", "store", &format!("az://backups/trilith?endpoint={endpoint}")]).await?;
     create_continuous_table(&admin, "orders", 1).await?;

@@ -25,7 +25,8 @@ async fn a_new_cluster_gets_everything_from_a_backup() -> anyhow::Result<()> {
     lost.finish()?;
 
     let mut cluster = Cluster::start_nodes(store.cluster_options()).await?;
-    let (first, url) = (cluster.endpoint(0)?, store.url());
+    let first = cluster.endpoint(0)?;
+    let url = store.url();
     let (missing, status, reason) = match store {
         BackupStore::Folder(_) => (format!("{url}/missing"), 1, "/missing: No such file"),
         BackupStore::S3(_) => (url.replace('?', "/missing?"), 3, "the backup store has no backup"),

@@ -26,7 +26,8 @@ type Contents = BTreeMap<String, (Vec<Reply>, bool)>;
 #[tokio::test(flavor = "multi_thread")]
 async fn collections_are_restored_with_all_their_elements() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-collections")?;
-    let (store, mut random) = (BackupStore::start().await?, scenario.random(0));
+    let store = BackupStore::start().await?;
+    let mut random = scenario.random(0);
     let cluster = store.cluster(1).await?;
     let admin = admin(&cluster)?;
     create_continuous_table(&admin, TABLE, 2).await?;
@@ -105,7 +106,8 @@ async fn add_elements(
 ) -> anyhow::Result<()> {
     for _ in 0..10 {
         let elements = (0..20).map(|_| {
-            let (number, text) = (random.random_range(0..400), format!("{:0100}", random.random::<u64>()));
+            let number = random.random_range(0..400);
+            let text = format!("{:0100}", random.random::<u64>());
             if matches!(kind, "list" | "set") { text } else { format!("{number} {text}") }
         });
         let elements = elements.collect::<Vec<_>>().join(" ");
@@ -124,7 +126,8 @@ async fn add_elements(
 /// Changes a random key.
 async fn change(redis: &mut Connection, random: &mut StdRng) -> anyhow::Result<()> {
     let kind = TYPES[random.random_range(0..TYPES.len())];
-    let (other, key) = (key(kind, random.random_range(0..KEYS)), key(kind, random.random_range(0..KEYS)));
+    let other = key(kind, random.random_range(0..KEYS));
+    let key = key(kind, random.random_range(0..KEYS));
     let exists = command(redis, &format!("EXISTS {key}")).await?.integer()? == 1;
     let line = match (random.random_range(0..10), kind) {
         (0, _) => format!("DEL {key}"),

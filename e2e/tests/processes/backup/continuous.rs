@@ -48,9 +48,11 @@ async fn a_wrong_write_is_undone_by_a_restore_to_a_time() -> anyhow::Result<()> 
 #[ignore = "make test-backups"]
 async fn a_table_is_restored_to_any_time() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-continuous")?;
-    let (store, new_store) = (BackupStore::start().await?, BackupStore::folder(&std::env::temp_dir())?);
+    let store = BackupStore::start().await?;
+    let new_store = BackupStore::folder(&std::env::temp_dir())?;
     let mut cluster = store.cluster(1).await?;
-    let (client, admin) = (cluster.client()?, admin(&cluster)?);
+    let client = cluster.client()?;
+    let admin = admin(&cluster)?;
     create_continuous_table(&admin, TABLE, 4).await?;
     let table = client.table(TABLE).with_deadline(TIMEOUT);
     write(&table, "first").await?;
@@ -132,7 +134,8 @@ async fn a_gap_after_a_long_outage_of_the_store_is_reported_and_closed() -> anyh
     let disk = Disk::mount(512)?;
     let mut store = BackupStore::start().await?;
     let cluster = store.node_on(&disk).await?;
-    let (admin, table) = (admin(&cluster)?, cluster.client()?.table(TABLE).with_deadline(TIMEOUT));
+    let admin = admin(&cluster)?;
+    let table = cluster.client()?.table(TABLE).with_deadline(TIMEOUT);
     create_continuous_table(&admin, TABLE, 1).await?;
     await_restorable(&admin, Timestamp::now()).await?;
     write(&table, "before").await?;
@@ -196,7 +199,9 @@ pub(super) async fn time_now() -> String {
 }
 
 async fn restore(admin: &Admin, name: &str, to: &str) -> anyhow::Result<()> {
-    let (name, table, to) = (name.to_owned(), TABLE.to_owned(), to.to_owned());
+    let name = name.to_owned();
+    let table = TABLE.to_owned();
+    let to = to.to_owned();
     admin.restore_table(RestoreTableRequest { name, table, to, ..RestoreTableRequest::default() }).await?;
     Ok(())
 }

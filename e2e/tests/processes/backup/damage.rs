@@ -19,7 +19,8 @@ async fn damaged_backups_are_not_restored() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-damage")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(0).await?;
-    let (client, admin) = (cluster.client()?, admin(&cluster)?);
+    let client = cluster.client()?;
+    let admin = admin(&cluster)?;
     create_tables(&cluster, &TABLES.map(|name| (name, 64))).await?;
     let backup = id_of(&back_up(&admin).await?);
     ensure!(damages(&admin, &backup).await?.is_empty(), "a new backup is damaged");
@@ -72,7 +73,8 @@ async fn damaged_backups_are_not_restored() -> anyhow::Result<()> {
 async fn retention_leaves_an_intact_backup_also_if_the_damage_is_unknown() -> anyhow::Result<()> {
     let store = BackupStore::start().await?;
     let cluster = Cluster::form(store.node_options()).await?;
-    let (admin, set_store) = (admin(&cluster)?, format!("backup store {}", store.url()));
+    let admin = admin(&cluster)?;
+    let set_store = format!("backup store {}", store.url());
     let create = "table create orders --partitions 1 --replicas 1";
     run_all(&cluster, &["config set backup_keep last=2", &set_store, create, "backup now"]).await?;
     fill(&cluster.client()?.table("orders").with_deadline(TIMEOUT), 4).await?;
@@ -127,7 +129,8 @@ async fn await_replacement(cluster: &Cluster, damaged: &str) -> anyhow::Result<(
 /// Verifies a backup.
 async fn damages(admin: &Admin, backup: &str) -> anyhow::Result<Vec<String>> {
     let source = Some(BackupSource { backup: backup.to_owned(), ..BackupSource::default() });
-    let (mut request, mut damages) = (VerifyBackupRequest { source, after_files: 0 }, Vec::new());
+    let mut request = VerifyBackupRequest { source, after_files: 0 };
+    let mut damages = Vec::new();
     loop {
         let response = admin.verify_backup(request).await?;
         damages.extend(response.damages);

@@ -23,7 +23,8 @@ async fn the_documented_commands_work_with_s3() -> anyhow::Result<()> {
 
 async fn run_commands(scenario: &Scenario, store: &BackupStore) -> anyhow::Result<()> {
     let cluster = store.cluster(8).await?;
-    let (endpoints, url) = (cluster.endpoints(), store.url());
+    let endpoints = cluster.endpoints();
+    let url = store.url();
     let run = async |words: &[&str]| trilith(&endpoints, words).await?.success();
 
     run(&["put", "a", "1"]).await?;
@@ -43,7 +44,8 @@ async fn run_commands(scenario: &Scenario, store: &BackupStore) -> anyhow::Resul
         BackupStore::S3(server) => Some(server.credentials().display().to_string()),
     };
     read.extend(credentials.iter().flat_map(|folder| ["--credentials", folder.as_str()]));
-    let (read, exported) = (run(&read).await?, run(&["export", "-", "-t", "before"]).await?);
+    let read = run(&read).await?;
+    let exported = run(&["export", "-", "-t", "before"]).await?;
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<BTreeSet<_>>();
     ensure!(lines(&read) == lines(&exported), "`backup read` prints {read}\n`export` prints {exported}");
     ensure!(read.lines().count() == 2, "{read}");

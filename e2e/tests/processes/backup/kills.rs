@@ -25,7 +25,8 @@ async fn backups_and_restores_survive_kills() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-kills")?;
     let store = BackupStore::start().await?;
     let mut cluster = store.cluster(0).await?;
-    let (client, admin) = (cluster.client()?, admin(&cluster)?);
+    let client = cluster.client()?;
+    let admin = admin(&cluster)?;
     create_tables(&cluster, &TABLES).await?;
 
     limit_rate(&admin, "1MiB").await?;

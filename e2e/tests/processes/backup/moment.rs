@@ -31,7 +31,8 @@ async fn a_backup_has_one_moment() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-moment")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(8).await?;
-    let (client, admin) = (cluster.client()?, admin(&cluster)?);
+    let client = cluster.client()?;
+    let admin = admin(&cluster)?;
     let transfers = Transfers::start(&scenario, &client.table(TABLE).with_deadline(TIMEOUT)).await?;
     for round in 0..3 {
         transfers.await_more().await?;
@@ -62,7 +63,8 @@ async fn a_backup_continues_while_partitions_change() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-reshape")?;
     let store = BackupStore::start().await?;
     let mut cluster = store.cluster(2).await?;
-    let (client, admin) = (cluster.client()?, admin(&cluster)?);
+    let client = cluster.client()?;
+    let admin = admin(&cluster)?;
     cluster.create_table("fixed", 2).await?;
     let fixed = client.table("fixed").with_deadline(TIMEOUT);
     fill(&fixed, 600).await?;
@@ -106,7 +108,8 @@ struct Transfers {
 impl Transfers {
     /// Creates all accounts, and starts the writers.
     async fn start(scenario: &Scenario, table: &Table) -> anyhow::Result<Self> {
-        let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let count = Arc::new(AtomicU64::new(0));
         for writer in 0..WRITERS {
             for account in 0..ACCOUNTS {
                 write(table, writer, account, BALANCE).await?;
@@ -163,7 +166,8 @@ async fn transfer(
 
 /// Writes a balance. Only one writer uses the account, so a write with an unknown outcome is repeated.
 async fn write(table: &Table, writer: u64, account: usize, balance: i64) -> anyhow::Result<()> {
-    let (key, value) = (format!("writer-{writer}/{account}"), balance.to_string());
+    let key = format!("writer-{writer}/{account}");
+    let value = balance.to_string();
     loop {
         match table.put(key.clone(), value.clone(), PutOptions::default()).await {
             Ok(_) => return Ok(()),

@@ -37,7 +37,8 @@ async fn every_time_up_to_the_reported_one_is_restored_after_all_nodes_are_lost(
     let scenario = Scenario::start("backup-recovery-point")?;
     let store = BackupStore::start().await?;
     let mut lost = store.cluster(0).await?;
-    let (lost_admin, table) = (admin(&lost)?, lost.client()?.table(TABLE).with_deadline(TIMEOUT));
+    let lost_admin = admin(&lost)?;
+    let table = lost.client()?.table(TABLE).with_deadline(TIMEOUT);
     create_continuous_table(&lost_admin, TABLE, PARTITIONS).await?;
     let mut partitions = Vec::new();
     for number in 0..KEYS {
@@ -45,8 +46,10 @@ async fn every_time_up_to_the_reported_one_is_restored_after_all_nodes_are_lost(
     }
     await_restorable(&lost_admin, Timestamp::now()).await?;
 
-    let (start, mut random) = (Timestamp::now(), scenario.random(1));
-    let (mut writes, mut transfers) = (Vec::new(), 0);
+    let start = Timestamp::now();
+    let mut random = scenario.random(1);
+    let mut writes = Vec::new();
+    let mut transfers = 0;
     let transfer_leaders = async {
         loop {
             transfers += u32::from(start_random_move(&lost_admin, &mut random).await?.starts_with("started"));
@@ -66,8 +69,10 @@ async fn every_time_up_to_the_reported_one_is_restored_after_all_nodes_are_lost(
     scenario.log(format_args!("all nodes are lost after {} writes and {transfers} transfers", writes.len()));
 
     let cluster = Cluster::form(ClusterOptions { nodes: 1, ..store.cluster_options() }).await?;
-    let (client, admin) = (cluster.client()?, admin(&cluster)?);
-    let (start, latest) = (start.as_millisecond(), latest.as_millisecond());
+    let client = cluster.client()?;
+    let admin = admin(&cluster)?;
+    let start = start.as_millisecond();
+    let latest = latest.as_millisecond();
     let mut times: Vec<i64> = (1..RESTORES).map(|_| random.random_range(start..latest)).collect();
     times.push(latest);
     let times: Vec<_> = times.iter().zip(0..).map(|(time, number)| (format!("at-{number}"), *time)).collect();
@@ -99,7 +104,8 @@ fn key(write: usize) -> String {
 /// Writes 0, 1, 2 and so on to the keys in turn, and records when each write has started and ended.
 async fn write_numbers<T>(table: &Table, writes: &mut Vec<RangeInclusive<i64>>) -> anyhow::Result<T> {
     loop {
-        let (number, began) = (writes.len(), Timestamp::now().as_millisecond());
+        let number = writes.len();
+        let began = Timestamp::now().as_millisecond();
         writes.push(began..=i64::MAX);
         table.put(key(number), number.to_string(), PutOptions::default()).await?;
         writes[number] = began..=Timestamp::now().as_millisecond();
@@ -114,7 +120,8 @@ fn check_prefixes(
     writes: &[RangeInclusive<i64>],
     partitions: &[u64],
 ) -> anyhow::Result<()> {
-    let (mut found, mut newest) = (BTreeMap::new(), BTreeMap::<u64, usize>::new());
+    let mut found = BTreeMap::new();
+    let mut newest = BTreeMap::<u64, usize>::new();
     for (key, value) in items {
         let number: usize = std::str::from_utf8(value)?.parse()?;
         found.insert(String::from_utf8(key.to_vec())?, number);

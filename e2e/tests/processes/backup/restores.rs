@@ -18,7 +18,8 @@ async fn a_restore_continues_while_partitions_and_nodes_change() -> anyhow::Resu
     let scenario = Scenario::start("restore-reshape")?;
     let store = BackupStore::start().await?;
     let mut cluster = store.cluster(4).await?;
-    let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
+    let admin = admin(&cluster)?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
     // At the lowest rate, the restore takes a minute.
     fill(&table, 4_000).await?;
     let expected = contents(&table).await?;
@@ -49,7 +50,8 @@ async fn a_restore_without_room_waits_and_other_tables_accept_writes() -> anyhow
     let store = BackupStore::start().await?;
     let cluster = store.node_on(&disk).await?;
     cluster.create_table("default", 1).await?;
-    let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
+    let admin = admin(&cluster)?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
     // 125 MiB.
     fill(&table, 8_000).await?;
     let expected = contents(&table).await?;

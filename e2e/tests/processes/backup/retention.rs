@@ -53,11 +53,13 @@ async fn a_backup_stays_while_it_is_the_last_good_one_or_is_being_restored() -> 
     let scenario = Scenario::start("backup-retention")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(1).await?;
-    let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
+    let admin = admin(&cluster)?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
     set(&admin, "backup_keep", "last=1").await?;
     // At the lowest rate, a backup or a restore of these items takes 20 seconds.
     fill(&table, 1_280).await?;
-    let (expected, old) = (contents(&table).await?, id_of(&back_up(&admin).await?));
+    let expected = contents(&table).await?;
+    let old = id_of(&back_up(&admin).await?);
 
     fill(&table, 1).await?;
     limit_rate(&admin, "1MiB").await?;

@@ -16,9 +16,10 @@ fn node(arguments: Vec<String>) -> ClusterOptions {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn earlier_keys_decrypt_and_plain_backups_are_refused() -> anyhow::Result<()> {
-    let (store, credentials) = (BackupStore::folder(&std::env::temp_dir())?, tempfile::tempdir()?);
-    let ([old, new], file) =
-        (["o", "n"].map(|letter| letter.repeat(32)), credentials.path().join("encryption_key"));
+    let store = BackupStore::folder(&std::env::temp_dir())?;
+    let credentials = tempfile::tempdir()?;
+    let [old, new] = ["o", "n"].map(|letter| letter.repeat(32));
+    let file = credentials.path().join("encryption_key");
     let options = || node(vec![format!("--backup-credentials={}", credentials.path().display())]);
     store.node_with_orders().await?.finish()?;
     fs::write(&file, &old)?;
@@ -54,7 +55,8 @@ async fn earlier_keys_decrypt_and_plain_backups_are_refused() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_is_closed_to_others_and_missing_encryption_is_reported() -> anyhow::Result<()> {
-    let (folder, key) = (tempfile::tempdir()?, tempfile::NamedTempFile::new()?);
+    let folder = tempfile::tempdir()?;
+    let key = tempfile::NamedTempFile::new()?;
     fs::write(&key, "k".repeat(32))?;
     let cluster = Cluster::form(node(vec![format!("--encryption-key={}", key.path().display())])).await?;
     let set = run(&cluster, &format!("backup store file://{}", folder.path().display())).await?;
@@ -67,7 +69,8 @@ async fn a_folder_is_closed_to_others_and_missing_encryption_is_reported() -> an
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_lowers_the_security_mode_only_on_request() -> anyhow::Result<()> {
-    let (store, certificates) = (BackupStore::folder(&std::env::temp_dir())?, Certificates::create().await?);
+    let store = BackupStore::folder(&std::env::temp_dir())?;
+    let certificates = Certificates::create().await?;
     let url = store.url();
     let mut lost =
         Cluster::start_nodes(ClusterOptions { nodes: 0, ..node(certificates.arguments()) }).await?;
@@ -87,8 +90,8 @@ async fn a_restore_lowers_the_security_mode_only_on_request() -> anyhow::Result<
     secure.trilith_as_owner(&["get", "-t", "orders", "key"]).await?.success()?;
     secure.finish()?;
 
-    let (open, restore) =
-        (Cluster::start_nodes(node(Vec::new())).await?, format!("cluster init --restore {url}"));
+    let open = Cluster::start_nodes(node(Vec::new())).await?;
+    let restore = format!("cluster init --restore {url}");
     run(&open, &restore).await?.failed_with(1, "`trilith config set security open`")?;
     let restored = run_all(&open, &["config set security open", &restore]).await?;
     ensure!(restored.contains("allows anonymous access"), "{restored}");
@@ -97,9 +100,11 @@ async fn a_restore_lowers_the_security_mode_only_on_request() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_earlier_backup_brings_back_no_open_mode_and_no_user_by_accident() -> anyhow::Result<()> {
-    let (store, certificates) = (BackupStore::folder(&std::env::temp_dir())?, Certificates::create().await?);
+    let store = BackupStore::folder(&std::env::temp_dir())?;
+    let certificates = Certificates::create().await?;
     let mut lost = Cluster::form(node(certificates.arguments())).await?;
-    let (set_store, create) = (format!("backup store {}", store.url()), "table create orders");
+    let set_store = format!("backup store {}", store.url());
+    let create = "table create orders";
     run_all(&lost, &[&set_store, create, "user create bob --role admin", "backup now", "user drop bob"])
         .await?;
     let backup = backup_ids(&admin(&lost)?).await?.remove(0);

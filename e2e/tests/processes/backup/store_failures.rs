@@ -67,7 +67,8 @@ async fn check(
     faults: &[(Fault<'_>, &str)],
 ) -> anyhow::Result<()> {
     let cluster = store.cluster(8).await?;
-    let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
+    let admin = admin(&cluster)?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
     for (number, (fault, text)) in faults.iter().enumerate() {
         table.put(format!("key-{number}"), "1", PutOptions::default()).await?;
         table.put("a", "1", PutOptions::default()).await?;

@@ -27,7 +27,8 @@ async fn a_dropped_table_returns_completely() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-tables")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(0).await?;
-    let (client, admin) = (cluster.client()?, admin(&cluster)?);
+    let client = cluster.client()?;
+    let admin = admin(&cluster)?;
     let values = ValueSettings {
         constraint: Constraint::JsonOnly.into(),
         schema: Bytes::from_static(br#"{"type":"object","required":["city"]}"#),
@@ -66,8 +67,9 @@ async fn a_dropped_table_returns_completely() -> anyhow::Result<()> {
         let table = described.table.context("the table is not described")?;
         anyhow::Ok((table.buckets, table.partitions, table.replicas, table.default_ttl_ms, table.settings))
     };
-    let (settings_before, people_before, mixed_before) =
-        (settings(PEOPLE).await?, items(&people).await?, items(&mixed).await?);
+    let settings_before = settings(PEOPLE).await?;
+    let people_before = items(&people).await?;
+    let mixed_before = items(&mixed).await?;
     back_up(&admin).await?;
     for name in [PEOPLE, MIXED] {
         admin.drop_table(DropTableRequest { name: name.to_owned() }).await?;

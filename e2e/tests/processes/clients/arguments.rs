@@ -44,7 +44,8 @@ async fn clients_send_nothing_of_an_invalid_call() -> anyhow::Result<()> {
 #[ignore = "make test-clients"]
 async fn clients_reject_an_incomplete_user_folder() -> anyhow::Result<()> {
     let cluster = Cluster::of(1).await;
-    let (parent, node) = (tempfile::tempdir()?, &cluster.nodes[0]);
+    let parent = tempfile::tempdir()?;
+    let node = &cluster.nodes[0];
     let folders: [(_, &[_]); 3] =
         [("complete", &["username", "password"]), ("name", &["username"]), ("secret", &["password"])];
     for (name, files) in folders {
@@ -54,7 +55,8 @@ async fn clients_reject_an_incomplete_user_folder() -> anyhow::Result<()> {
     for language in languages::all()? {
         for name in ["complete", "name", "secret", "missing"] {
             let folder = ("TRILITH_USER_FOLDER", parent.path().join(name).display().to_string());
-            let (driver, earlier) = (language.start(&node.address(), &[folder])?, node.received().len());
+            let driver = language.start(&node.address(), &[folder])?;
+            let earlier = node.received().len();
             // This fails if the driver has exited already.
             let _ = driver.begin(json!({ "op": "get", "key": "k" })).await;
             let ended = driver.finish().await;

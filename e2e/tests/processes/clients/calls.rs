@@ -37,7 +37,8 @@ pub async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
 
 /// Checks the events of watches whose history is compacted, and whose table is cleared.
 pub async fn check_rare_events(cluster: &Cluster, apis: &[Api]) -> anyhow::Result<()> {
-    let (table, first) = (DATABASE.to_string(), apis.first().context("there is no client")?);
+    let table = DATABASE.to_string();
+    let first = apis.first().context("there is no client")?;
     let shortest = HistorySettings {
         keep: Keep::Bounded.into(),
         keep_ms: 1000,
@@ -95,7 +96,8 @@ async fn create_table(cluster: &Cluster, name: &str, history: HistorySettings) -
 
 /// Returns the variables with those that the row adds.
 async fn check_row(api: &Api, table: &str, row: &Value, variables: &Variables) -> anyhow::Result<Variables> {
-    let (mut call, mut variables) = (row.clone(), variables.clone());
+    let mut call = row.clone();
+    let mut variables = variables.clone();
     let fields = call.as_object_mut().context("a row must be an object")?;
     fields.retain(|name, _| !["ok", "error", "until"].contains(&name.as_str()));
     fields.entry("table").or_insert_with(|| table.into());

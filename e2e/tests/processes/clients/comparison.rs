@@ -140,7 +140,8 @@ impl<'a> Client<'a> {
     fn insert_versions(&self, call: &mut Value) {
         let versions = self.versions.get(&call["key"].to_string());
         let version = |back: &Value| {
-            let (versions, back) = (versions?, usize::try_from(back.as_u64()?).ok()?);
+            let versions = versions?;
+            let back = usize::try_from(back.as_u64()?).ok()?;
             versions.iter().rev().nth(back).copied()
         };
         for place in ["/version", "/if/version"] {
@@ -193,7 +194,9 @@ impl<'a> Client<'a> {
 
     /// A transaction whose second operation fails must name it, and must not apply the first one.
     async fn fail_transactions(&self) -> anyhow::Result<()> {
-        let (name, table, value) = (self.name, &self.table, r#"{"m":"same"}"#);
+        let name = self.name;
+        let table = &self.table;
+        let value = r#"{"m":"same"}"#;
         let first = json!({ "op": "put", "key": "{t}1", "value": value });
         for (second, expected) in [
             (
@@ -215,7 +218,8 @@ impl<'a> Client<'a> {
     }
 
     async fn transfer_large_value(&self) -> anyhow::Result<()> {
-        let (table, value) = (&self.table, "v".repeat(LARGE_VALUE));
+        let table = &self.table;
+        let value = "v".repeat(LARGE_VALUE);
         let put = json!({ "op": "put", "table": table, "key": "large", "value": value });
         self.driver.call(put).await??;
         let item = self.driver.call(json!({ "op": "get", "table": table, "key": "large" })).await??;
@@ -235,7 +239,8 @@ fn random_call(random: &mut StdRng) -> Value {
         0..=5 => random_operation(random, &key),
         6 => json!({ "op": "get", "key": key, "stale": false, "paths": ["$.n"] }),
         7 => {
-            let (key, by) = (format!("n{}", random.random_range(0..3)), random.random_range(-9..9));
+            let key = format!("n{}", random.random_range(0..3));
+            let by = random.random_range(-9..9);
             json!({ "op": "add", "key": key, "by": by })
         }
         8 => json!({ "op": "add", "key": key, "by": 1 }),
@@ -244,7 +249,8 @@ fn random_call(random: &mut StdRng) -> Value {
             "op": "patch", "key": key, "json_patch": r#"[{"op":"replace","path":"/c","value":"oslo"}]"#,
         }),
         11..=13 => {
-            let (mut operations, atomic) = (operations(random), random.random_bool(0.5));
+            let mut operations = operations(random);
+            let atomic = random.random_bool(0.5);
             if !atomic {
                 operations.push(random_operation(random, &key));
             }
@@ -258,7 +264,8 @@ fn random_call(random: &mut StdRng) -> Value {
         16..=17 => {
             let prefix = ["", "{a}", "b"][random.random_range(0..3)];
             let filter = ["", "", "$.n >= 4"][random.random_range(0..3)];
-            let (limit, reverse) = (random.random_range(1..20), random.random_bool(0.5));
+            let limit = random.random_range(1..20);
+            let reverse = random.random_bool(0.5);
             let keys_only = random.random_bool(0.2);
             json!({
                 "op": "scan", "prefix": prefix, "filter": filter, "limit": limit, "reverse": reverse,
@@ -308,7 +315,8 @@ fn random_operation(random: &mut StdRng, key: &Value) -> Value {
 /// A JSON value with members for the indexes of `index_model`. One of them is unique.
 fn document(random: &mut StdRng) -> String {
     let city = ["rome", "oslo", "lima"][random.random_range(0..3)];
-    let (number, mail) = (random.random_range(0..10), random.random_range(0..12));
+    let number = random.random_range(0..10);
+    let mail = random.random_range(0..12);
     json!({ "c": city, "n": number, "m": format!("m{mail}") }).to_string()
 }
 

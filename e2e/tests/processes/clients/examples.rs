@@ -112,8 +112,8 @@ async fn live_config(example: &Example<'_>) -> anyhow::Result<()> {
 impl Example<'_> {
     /// The arguments of `env` that run the example.
     fn command(&self, arguments: &[&str]) -> Vec<String> {
-        let (endpoint, port) =
-            (format!("TRILITH_ENDPOINT={}", self.endpoints), format!("PORT={}", self.port));
+        let endpoint = format!("TRILITH_ENDPOINT={}", self.endpoints);
+        let port = format!("PORT={}", self.port);
         let program = [endpoint, port, self.program.display().to_string()];
         program.into_iter().chain(arguments.iter().map(ToString::to_string)).collect()
     }

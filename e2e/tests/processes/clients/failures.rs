@@ -264,7 +264,8 @@ impl<'a> Client<'a> {
         attempts: &[u32],
     ) -> anyhow::Result<()> {
         let node = &cluster.nodes[0];
-        let (sent, applied) = (node.retries().len(), cluster.store.applied());
+        let sent = node.retries().len();
+        let applied = cluster.store.applied();
         node.script(steps);
         let put = self.driver.call(call("put")).await?;
         ensure!(put.as_ref().is_ok_and(|put| put["applied"] == true), "{}: {failure}: {put:?}", self.name);
@@ -279,7 +280,8 @@ impl<'a> Client<'a> {
     /// Checks that a command is sent again after a lost response, and that it is applied once.
     async fn runs_command_once(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let node = &cluster.nodes[0];
-        let (sent, applied) = (node.retries().len(), cluster.store.applied());
+        let sent = node.retries().len();
+        let applied = cluster.store.applied();
         node.script([Step::DisconnectAfter]);
         self.driver.call(call("command")).await??;
         let attempts: Vec<_> = node.retries().iter().skip(sent).map(|retry| retry.attempt).collect();

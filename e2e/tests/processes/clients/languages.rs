@@ -36,7 +36,8 @@ impl Language {
 
 /// The Rust client, then all others.
 pub fn all() -> anyhow::Result<Vec<Language>> {
-    let (driver, tour) = (programs::find("e2e-client-driver")?, programs::find("e2e-client-tour")?);
+    let driver = programs::find("e2e-client-driver")?;
+    let tour = programs::find("e2e-client-tour")?;
     let mut languages = vec![Language { name: "rust".to_owned(), tour, driver }];
     for folder in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients"))? {
         let folder = folder?;
@@ -52,7 +53,8 @@ pub fn find(name: &str) -> anyhow::Result<Language> {
     let program = programs::find("e2e-client-driver")?;
     let output =
         program.parent().and_then(Path::parent).context("no output folder")?.join("clients").join(name);
-    let (driver, tour) = (output.join("driver"), output.join("tour"));
+    let driver = output.join("driver");
+    let tour = output.join("tour");
     ensure!(driver.is_file(), "the client {name} was not built: see the output of `make clients`");
     Ok(Language { name: name.to_owned(), tour, driver })
 }

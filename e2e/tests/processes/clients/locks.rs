@@ -18,7 +18,8 @@ pub const SHORT_TTL_MS: u64 = 2000;
 /// Checks that a lock is held for twice its TTL, with the same token.
 pub async fn is_renewed(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
     let table = cluster.client()?.table("default");
-    let (key, timer) = (format!("renewed/{}", api.name), format!("timer/{}", api.name));
+    let key = format!("renewed/{}", api.name);
+    let timer = format!("timer/{}", api.name);
     // On a busy machine a renewal can be late. Without renewals, no attempt succeeds.
     until("a lock outlives its TTL", async || {
         let (handle, token) = api.lock(json!({ "op": "lock", "key": key, "ttl_ms": SHORT_TTL_MS })).await?;
@@ -29,7 +30,8 @@ pub async fn is_renewed(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
             Ok(())
         })
         .await?;
-        let (is_held, item) = (api.on_lock("held", &handle).await?, table.get(key.clone()).await?);
+        let is_held = api.on_lock("held", &handle).await?;
+        let item = table.get(key.clone()).await?;
         let is_released = api.on_lock("release", &handle).await?;
         let is_same = item.as_ref().is_some_and(|item| item.version == token);
         ensure!(is_held && is_same && is_released, "{} has lost the token {token}: {item:?}", api.name);

@@ -16,7 +16,8 @@ use super::languages::{self, Language};
 #[ignore = "make test-clients"]
 async fn clients_use_tls_and_authenticate() -> anyhow::Result<()> {
     let scenario = Scenario::start("clients: security")?;
-    let (certificates, foreign) = (Certificates::create().await?, Certificates::create().await?);
+    let certificates = Certificates::create().await?;
+    let foreign = Certificates::create().await?;
     let options = ClusterOptions { arguments: certificates.arguments(), ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
     let user = cluster.create_user("ann", &["--grant", "default:own/=read,write"]).await?;

@@ -90,7 +90,8 @@ async fn clusters_are_not_mixed_up() -> anyhow::Result<()> {
         let client = Client::connect_lazy(vec![cluster.endpoint(node)?], Options::default())?;
         anyhow::Ok(client.table("default").with_deadline(deadline))
     };
-    let (our_table, their_table) = (open_table(&ours, 0).await?, open_table(&theirs, 0).await?);
+    let our_table = open_table(&ours, 0).await?;
+    let their_table = open_table(&theirs, 0).await?;
     for key in 0..20 {
         our_table.put(format!("ours-{key}"), "1", PutOptions::default()).await?;
     }

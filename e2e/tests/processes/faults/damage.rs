@@ -72,7 +72,8 @@ async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_not
     cluster.stop(0).await?;
     let tables = files::with_extension(&cluster.data(0)?.join("state"), "sst")?;
     let file = tables.first().context("there is no SST file")?;
-    let (name, at) = (files::name_of(file), files::flip_in_the_middle(file)?);
+    let name = files::name_of(file);
+    let at = files::flip_in_the_middle(file)?;
     cluster.start(0).await?;
     cluster.await_healthy().await?;
 
@@ -117,7 +118,8 @@ async fn watch_from(table: Table, first: usize) -> anyhow::Result<usize> {
     let keys = Keys::Range(format!("{{tag}}key-{first:04}").into(), "{tag}kez".into());
     let options =
         WatchOptions { interests: vec![Interest::new(0, keys)], with_items: true, ..WatchOptions::default() };
-    let (mut watch, mut items) = (table.with_deadline(TIMEOUT).watch(options), 0);
+    let mut watch = table.with_deadline(TIMEOUT).watch(options);
+    let mut items = 0;
     loop {
         let changes = watch.next().await?;
         items = changes.events.len() + if changes.restarted { 0 } else { items };

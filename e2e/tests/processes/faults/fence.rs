@@ -11,8 +11,10 @@ use rustix::process::Signal;
 async fn a_fenced_node_does_not_use_its_data() -> anyhow::Result<()> {
     let scenario = Scenario::start("fence")?;
     let folder = tempfile::tempdir()?;
-    let (data, log) = (folder.path().join("data"), folder.path().join("log"));
-    let (program, folder) = (programs::find("trilith-node")?, data.display().to_string());
+    let data = folder.path().join("data");
+    let log = folder.path().join("log");
+    let program = programs::find("trilith-node")?;
+    let folder = data.display().to_string();
     let program = program.display().to_string();
     // The unknown flag would stop it otherwise.
     let command =

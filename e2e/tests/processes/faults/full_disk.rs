@@ -126,7 +126,9 @@ async fn replicas_leave_a_disk_that_fills_while_other_nodes_have_room() -> anyho
     let disks = (0..4).map(|_| Disk::mount(MEBIBYTES)).collect::<anyhow::Result<Vec<_>>>()?;
     let cluster = cluster_on(&disks, 4).await?;
     let client = cluster.client()?;
-    let (table, deadline, seed) = ("default".to_owned(), limit::timeout(MAX_DETECTION_TIME), scenario.seed());
+    let table = "default".to_owned();
+    let deadline = limit::timeout(MAX_DETECTION_TIME);
+    let seed = scenario.seed();
     let load = Load { table, keys: 200, writers: 2, readers: 1, deadline, seed, bug: None }.start(&client);
 
     let full = cluster.id_of(1).await?.context("the node has no id")?.to_bytes();

@@ -41,7 +41,8 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
     let mebibytes = bulk_data::mebibytes_or(64);
     let mut test = Test::start("repair", ClusterOptions::default(), mebibytes).await?;
     for target in [DataBlock, Blob, IndexBlock, GroupRecords, Level0, Manifest, LogSegment] {
-        let (id, starts) = (test.cluster.id_of(NODE).await?, test.restarts()?);
+        let id = test.cluster.id_of(NODE).await?;
+        let starts = test.restarts()?;
         let received = test.cluster.metric(NODE, RECEIVED_BYTES).await?;
         let file = test.damage(target).await?;
         let began = Instant::now();
@@ -188,8 +189,9 @@ impl Test {
         let client = cluster.client()?;
         let bulk = client.table(BULK).with_deadline(TIMEOUT);
         let items = bulk_data::write(&bulk, mebibytes).await? + bulk_data::write_small(&bulk, 4).await?;
-        let (table, deadline, seed) =
-            ("default".to_owned(), limit::timeout(Duration::from_secs(10)), scenario.seed());
+        let table = "default".to_owned();
+        let deadline = limit::timeout(Duration::from_secs(10));
+        let seed = scenario.seed();
         let load =
             Load { table, keys: 200, writers: 2, readers: 2, deadline, seed, bug: None }.start(&client);
         Ok(Self { cluster, client, load, items, scenario })

@@ -63,7 +63,9 @@ async fn connections_before_login_disturb_no_user() -> anyhow::Result<()> {
 /// Opens all connections, and keeps most of them busy. Meanwhile, another user logs in. Returns the
 /// maximum memory of the node.
 async fn attack(cluster: &Cluster, newcomer: Options) -> anyhow::Result<u64> {
-    let (http, redis, text) = (cluster.http_address(0)?, cluster.redis_address(0)?, cluster.text_address(0)?);
+    let http = cluster.http_address(0)?;
+    let redis = cluster.redis_address(0)?;
+    let text = cluster.text_address(0)?;
     // The first part of a ClientHello of 512 bytes.
     let handshake = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[0; 200]].concat();
     let headers = format!("GET /api/v1/kv/k HTTP/1.1\r\nHost: localhost\r\nX-Long: {}", "x".repeat(30 << 10));
@@ -82,7 +84,8 @@ async fn attack(cluster: &Cluster, newcomer: Options) -> anyhow::Result<u64> {
     let item = client.table("default").with_deadline(limit::timeout(Duration::from_secs(2))).get("k").await;
     ensure!(item.context("a new client has no access")?.is_some(), "a new client does not find the item");
 
-    let (end, mut ticks) = (Instant::now() + MEASUREMENT_TIME, interval(Duration::from_millis(10)));
+    let end = Instant::now() + MEASUREMENT_TIME;
+    let mut ticks = interval(Duration::from_millis(10));
     let mut max_memory = cluster.memory_of(0)?;
     // Each connection sends a byte about once a second.
     for connections in busy.chunks(60).cycle() {
@@ -115,7 +118,8 @@ async fn p99_during<T>(
     table: &Table,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<(Duration, T)> {
-    let (table, stop) = (table.clone(), CancellationToken::new());
+    let table = table.clone();
+    let stop = CancellationToken::new();
     let stopped = stop.clone();
     let requests = tokio::spawn(async move {
         let mut latencies = Vec::new();

@@ -43,7 +43,8 @@ const IDLE_TIME: Duration = Duration::from_millis(20);
 async fn the_worst_requests_stay_within_the_memory_limit() -> anyhow::Result<()> {
     let scenario = Scenario::start("memory limit")?;
     crowds::raise_limit(&scenario)?;
-    let (mut target, mut failed) = (Target::start().await?, Vec::new());
+    let mut target = Target::start().await?;
+    let mut failed = Vec::new();
     for attack in attacks::all().iter().filter(|attack| attack.is_selected()) {
         let served = target.run_attack(attack).await;
         let peak = target.peak_mib()?;
@@ -67,8 +68,8 @@ async fn fill_caches(cluster: &Cluster) -> anyhow::Result<()> {
     // With fewer than three nodes, a partition has only one replica.
     let count = if cluster.node_count() < 3 { 16_000 } else { 3_000 };
     cluster.create_table("filler", cluster.node_count() as u32).await?;
-    let (table, value) =
-        (cluster.client()?.table("filler").with_deadline(TIMEOUT), Bytes::from(vec![b'v'; 32 << 10]));
+    let table = cluster.client()?.table("filler").with_deadline(TIMEOUT);
+    let value = Bytes::from(vec![b'v'; 32 << 10]);
     let keys = || stream::iter(0..count).map(|key| Ok(format!("{key:05}")));
     keys()
         .try_for_each_concurrent(32, |key| table.put(key, value.clone(), PutOptions::default()).map_ok(drop))
@@ -198,7 +199,8 @@ impl Target {
         let used = || anyhow::Ok(self.cluster.processor_time_of(0)? + self.cluster.processor_time_of(1)?);
         let idle = async {
             loop {
-                let (before, mut samples) = (used()?, interval(SAMPLE_INTERVAL));
+                let before = used()?;
+                let mut samples = interval(SAMPLE_INTERVAL);
                 for _ in 0..=IDLE_SAMPLES {
                     samples.tick().await;
                     ensure!(self.peak_mib()? < ABORT_MIB, "the attack was ended early");

@@ -17,13 +17,16 @@ const TWO_WEEKS: Duration = Duration::from_hours(14 * 24);
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make bench-limits"]
 async fn a_scrub_takes_little_processor_time() -> anyhow::Result<()> {
-    let (scenario, mebibytes) = (Scenario::start("scrub time")?, 1024);
+    let scenario = Scenario::start("scrub time")?;
+    let mebibytes = 1024;
     let cluster = cluster_with(mebibytes).await?;
     let processor_time =
         || cluster.running().map(|node| cluster.processor_time_of(node)).sum::<anyhow::Result<Duration>>();
-    let (before, began) = (processor_time()?, Instant::now());
+    let before = processor_time()?;
+    let began = Instant::now();
     check_complete(&cluster.scrub().await?)?;
-    let (per_node, duration) = (processor_time()?.saturating_sub(before) / 3, began.elapsed());
+    let per_node = processor_time()?.saturating_sub(before) / 3;
+    let duration = began.elapsed();
     let percent = 100.0 * per_node.div_duration_f64(TWO_WEEKS) * f64::from(100 << 10) / mebibytes as f64;
     scenario.log(format_args!(
         "{mebibytes} MiB take {duration:.1?}, and {per_node:.2?} of one core on each node; \
@@ -87,9 +90,11 @@ async fn p99(table: &Table, duration: Duration) -> anyhow::Result<[Duration; 2]>
     let run = async |client: usize| {
         let mut latencies = Vec::new();
         while Instant::now() < end {
-            let (key, began) = (format!("key-{client}-{}", latencies.len() % 100), Instant::now());
+            let key = format!("key-{client}-{}", latencies.len() % 100);
+            let began = Instant::now();
             table.put(key.clone(), vec![b'v'; 256], PutOptions::default()).await?;
-            let (put, began) = (began.elapsed(), Instant::now());
+            let put = began.elapsed();
+            let began = Instant::now();
             table.get(key).await?;
             latencies.push([put, began.elapsed()]);
             tokio::time::sleep(PAUSE).await;

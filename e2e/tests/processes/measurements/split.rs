@@ -27,7 +27,8 @@ async fn splits_and_merges_delay_writes_only_briefly() -> anyhow::Result<()> {
     let mut tasks = JoinSet::new();
     for number in 0..8 {
         let table = client.table(TABLE).with_deadline(TIMEOUT);
-        let (stop, longest) = (Arc::clone(&stop), Arc::clone(&longest));
+        let stop = Arc::clone(&stop);
+        let longest = Arc::clone(&longest);
         tasks.spawn(async move {
             while !stop.load(Ordering::Acquire) {
                 let began = Instant::now();
@@ -57,7 +58,8 @@ async fn splits_and_merges_delay_writes_only_briefly() -> anyhow::Result<()> {
         set_partition_count(&admin, TABLE, expected).await?;
         let began = Instant::now();
         await_partition_count(&cluster, TABLE, expected).await?;
-        let (took, pauses) = (began.elapsed(), take());
+        let took = began.elapsed();
+        let pauses = take();
         scenario.log(format_args!(
             "{description} took {took:?}; the longest write of each key: {:?} ms",
             sorted_ms(&pauses)

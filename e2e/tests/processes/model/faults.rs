@@ -102,7 +102,8 @@ impl FaultInjector<'_> {
         let before = count();
         let progress = until("writes and scans continue", async || {
             let now = count();
-            let (writes, scans) = (now.0 - before.0, now.1 - before.1);
+            let writes = now.0 - before.0;
+            let scans = now.1 - before.1;
             ensure!(writes >= WRITES_PER_FAULT && scans >= SCANS_PER_FAULT, "{writes} writes, {scans} scans");
             Ok(())
         })

@@ -32,7 +32,8 @@ pub async fn add(admin: &Admin) -> anyhow::Result<()> {
 
 /// Drops an index.
 pub async fn remove(admin: &Admin) -> anyhow::Result<()> {
-    let (name, drop_indexes) = (TABLE.to_owned(), vec![DROPPED.to_owned()]);
+    let name = TABLE.to_owned();
+    let drop_indexes = vec![DROPPED.to_owned()];
     admin.alter_table(AlterTableRequest { name, drop_indexes, ..AlterTableRequest::default() }).await?;
     Ok(())
 }

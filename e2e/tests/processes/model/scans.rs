@@ -37,7 +37,8 @@ impl ScannedTable {
         let deadline = Duration::from_secs(20);
         let load =
             Load { table: TABLE.to_owned(), keys: 200, writers: 2, readers: 2, deadline, seed, bug: None };
-        let (count, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
+        let count = Arc::<AtomicU64>::default();
+        let stop = Arc::<AtomicBool>::default();
         let scans = tokio::spawn(scan(table, Arc::clone(&count), Arc::clone(&stop)));
         Ok(Self { count, stop, scans, load: load.start(&client) })
     }
@@ -73,7 +74,8 @@ async fn scan(table: Table, scans: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> any
     while !stop.load(Ordering::Acquire) {
         let reverse = scans.load(Ordering::Acquire) % 2 == 1;
         let mut options = ScanOptions { limit: Some(40), reverse, ..ScanOptions::default() };
-        let (mut found, mut last) = (BTreeSet::new(), None::<String>);
+        let mut found = BTreeSet::new();
+        let mut last = None::<String>;
         loop {
             tokio::time::sleep(PAUSE).await;
             let page = match table.scan(options.clone()).next_page().await {

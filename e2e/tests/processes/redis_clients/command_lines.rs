@@ -128,7 +128,8 @@ pub async fn redis_benchmark_in_a_cluster(listeners: &Listeners) -> anyhow::Resu
 }
 
 async fn benchmark(server: SocketAddr, options: &[&str], tests: &[&str]) -> anyhow::Result<()> {
-    let (host, port) = (server.ip().to_string(), server.port().to_string());
+    let host = server.ip().to_string();
+    let port = server.port().to_string();
     let words = [&["-h", &host, "-p", &port][..], options].concat();
     let done = run("redis-benchmark", &words, b"").await?;
     let line = done.line.clone();
@@ -147,7 +148,8 @@ async fn benchmark(server: SocketAddr, options: &[&str], tests: &[&str]) -> anyh
 pub async fn netcat(listeners: &Listeners) -> anyhow::Result<()> {
     let server = listeners.plain()?;
     let input = "SET netcat-a \"two words\"\r\n\r\nget netcat-a\nNONSENSE\r\nQUIT\r\n";
-    let (host, port) = (server.ip().to_string(), server.port().to_string());
+    let host = server.ip().to_string();
+    let port = server.port().to_string();
     let out = run("nc", &["-N", &host, &port], input.as_bytes()).await?.success()?;
     let expected =
         "+OK\r\n$9\r\ntwo words\r\n-ERR unknown command 'NONSENSE', with args beginning with: \r\n+OK\r\n";
@@ -187,7 +189,8 @@ fn repeat_line(count: usize, line: impl Fn(usize) -> String) -> String {
 }
 
 async fn cli(server: SocketAddr, words: &[&str], input: &str) -> anyhow::Result<String> {
-    let (host, port) = (server.ip().to_string(), server.port().to_string());
+    let host = server.ip().to_string();
+    let port = server.port().to_string();
     let words = [&["-h", &host, "-p", &port][..], words].concat();
     let done = run("redis-cli", &words, input.as_bytes()).await?;
     // redis-cli prints an error reply, and its exit status is 0 or 1, depending on its version.

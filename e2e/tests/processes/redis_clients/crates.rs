@@ -61,7 +61,8 @@ pub async fn redis_in_a_cluster(listeners: &Listeners) -> anyhow::Result<()> {
 }
 
 async fn redis_round(connection: &mut impl AsyncCommands, name: &str) -> anyhow::Result<()> {
-    let (key, counter) = (format!("{{{name}}}-a"), format!("{{{name}}}-n"));
+    let key = format!("{{{name}}}-a");
+    let counter = format!("{{{name}}}-n");
     let _: usize = connection.del(&[&key, &counter]).await?;
     let () = connection.set_ex(&key, "value", 100).await?;
     let value: String = connection.get(&key).await?;
@@ -138,7 +139,8 @@ pub async fn fred_in_a_cluster(listeners: &Listeners) -> anyhow::Result<()> {
 }
 
 async fn fred_round(client: &fred::clients::Client, name: &str) -> anyhow::Result<()> {
-    let (key, counter) = (format!("{{{name}}}-a"), format!("{{{name}}}-n"));
+    let key = format!("{{{name}}}-a");
+    let counter = format!("{{{name}}}-n");
     let _: i64 = client.del(vec![key.clone(), counter.clone()]).await?;
     let () = client.set(&key, "value", Some(Expiration::EX(100)), None, false).await?;
     let value: String = client.get(&key).await?;

@@ -36,7 +36,8 @@ async fn clients_survive_the_loss_of_a_node() -> anyhow::Result<()> {
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     let listeners = Listeners::of_cluster(&cluster, "none".into())?;
     // Clients without cluster support know only the first node, which is not killed.
-    let (server, nodes) = (&listeners.forwarding[..1], &listeners.redirecting[..]);
+    let server = &listeners.forwarding[..1];
+    let nodes = &listeners.redirecting[..];
     let python = Language::python().await?.with("--survive");
     let java = Language::jedis("Rounds.java").await?.with("--survive");
     let mut writers = vec![
@@ -53,7 +54,8 @@ async fn clients_survive_the_loss_of_a_node() -> anyhow::Result<()> {
     let python = client.tour.with_file_name("environment/bin/python").display().to_string();
     let django = Language::frameworks(&python).with("trilith").with(&cluster.endpoints());
     writers.push(Writer::start("Django with the Python client", &django, &[])?);
-    let (stop, address) = (CancellationToken::new(), listeners.cluster()?);
+    let stop = CancellationToken::new();
+    let address = listeners.cluster()?;
     let crate_client = tokio::spawn(crate_survives(listeners, "survive-crate".to_owned(), stop.clone()));
     for writer in &mut writers {
         writer.await_writes(WRITES_BEFORE_THE_KILL).await?;
@@ -106,8 +108,8 @@ async fn every_slot_has_a_node(address: SocketAddr, stop: CancellationToken) -> 
         let mut next = 0;
         for range in connection.command(&["CLUSTER", "SLOTS"]).await?.array_items()? {
             let range = range.array_items()?;
-            let (first, last) =
-                (range.first().context("no first slot")?, range.get(1).context("no last slot")?);
+            let first = range.first().context("no first slot")?;
+            let last = range.get(1).context("no last slot")?;
             ensure!(first.integer()? == next, "slot {next} has no node in check {checks}");
             next = last.integer()? + 1;
         }
@@ -127,7 +129,9 @@ async fn crate_survives(
     let nodes = listeners.redirecting.iter().map(|node| format!("redis://{node}/"));
     let client = redis::cluster::ClusterClient::new(nodes.collect::<Vec<_>>())?;
     let mut connection = client.get_async_connection().await?;
-    let (mut acknowledged, mut errors, mut since) = (Vec::new(), 0, None);
+    let mut acknowledged = Vec::new();
+    let mut errors = 0;
+    let mut since = None;
     let mut number = 0_u64;
     while !stop.is_cancelled() {
         number += 1;

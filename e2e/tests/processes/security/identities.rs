@@ -74,7 +74,8 @@ async fn users_use_their_certificates(cluster: &Cluster, certificates: &Certific
     cluster.trilith_as_owner(&create).await?.exited_with(0)?;
     let folder = certificates.create_user_certificate(name).await?;
     let ca = certificates.client_ca();
-    let (certificate, key) = (folder.join("tls.crt"), folder.join("tls.key"));
+    let certificate = folder.join("tls.crt");
+    let key = folder.join("tls.key");
     let tls = Tls::Certificate { ca: ca.clone(), certificate: certificate.clone(), key: key.clone() };
     reads_and_cannot_write(cluster, Options { tls: Some(tls), ..Options::default() }).await?;
 
@@ -115,7 +116,8 @@ struct ApiServer {
 
 impl ApiServer {
     fn new() -> anyhow::Result<Self> {
-        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random);
         let document = document.map_err(|_| anyhow!("cannot create a key"))?;
         let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random);
@@ -127,7 +129,8 @@ impl ApiServer {
         let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|number| URL_SAFE_NO_PAD.encode(number));
         let keys = json!({ "keys": [{ "kid": "1", "kty": "EC", "crv": "P-256", "x": x, "y": y }] });
-        let (issuer, audience) = ("https://api".to_owned(), AUDIENCE.to_owned());
+        let issuer = "https://api".to_owned();
+        let audience = AUDIENCE.to_owned();
         TokenIssuer { issuer, audience, keys: keys.to_string() }
     }
 

@@ -25,7 +25,8 @@ async fn errors_and_events_show_keys_only_to_their_readers() -> anyhow::Result<(
         cluster.trilith_as_owner(&["put", key, value]).await?.exited_with(0)?;
     }
     for (name, event) in [("mail", "was built"), ("team", "could not be built")] {
-        let (name, path) = (name.to_owned(), format!("$.{name}"));
+        let path = format!("$.{name}");
+        let name = name.to_owned();
         let add_indexes = vec![IndexSettings { name, path, unique: true, ..IndexSettings::default() }];
         let request =
             AlterTableRequest { name: "default".to_owned(), add_indexes, ..AlterTableRequest::default() };
@@ -38,7 +39,8 @@ async fn errors_and_events_show_keys_only_to_their_readers() -> anyhow::Result<(
         let events = events.await?;
         ensure!(!events.contains(PRIVATE), "{events}");
     }
-    let (put, batch) = (format!(r#"{{"value":{VALUE}}}"#), format!(r#"{{"{{t}}shop":{VALUE}}}"#));
+    let put = format!(r#"{{"value":{VALUE}}}"#);
+    let batch = format!(r#"{{"{{t}}shop":{VALUE}}}"#);
     let requests: [(&str, &[&str], u16); 4] = [
         ("tables/default/indexes/team", &[], 200),
         ("kv/%7Bt%7Dshop", &["-X", "PUT", "-d", &put], 409),

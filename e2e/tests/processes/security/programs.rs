@@ -61,7 +61,8 @@ async fn programs_use_a_secret(
     let ca = certificates.client_ca().display().to_string();
     let User { name, secret } = user;
     let http = cluster.http_address(0)?;
-    let (url, login) = (format!("https://{http}/api/v1/kv/k"), format!("{name}:{secret}"));
+    let url = format!("https://{http}/api/v1/kv/k");
+    let login = format!("{name}:{secret}");
     let item = curl(&["--cacert", &ca, "--user", &login, &url]).await?.json(200)?;
     ensure!(item.get("value").is_some_and(|value| value == "1" || value == 1), "curl got {item}");
     let refused = curl(&["--cacert", &ca, &url]).await?.with_status(401)?;

@@ -30,8 +30,8 @@ pub async fn status_with_session(
     arguments: &[&str],
 ) -> anyhow::Result<u16> {
     let ca = certificates.client_ca().display().to_string();
-    let (cookie, url) =
-        (format!("Cookie: {session}"), format!("https://{}/api/v1/kv/k", cluster.http_address(0)?));
+    let cookie = format!("Cookie: {session}");
+    let url = format!("https://{}/api/v1/kv/k", cluster.http_address(0)?);
     Ok(curl(&[&["--cacert", &ca, "-H", &cookie, &url], arguments].concat()).await?.status)
 }
 

@@ -53,7 +53,8 @@ impl<'a> FaultInjector<'a> {
     /// Injects the faults of a round, and ends them all.
     pub async fn run(&mut self, round: &Round) -> anyhow::Result<()> {
         self.start_all()?;
-        let (start, mut losses) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut losses = Vec::new();
         let last = self.cluster.node_count() - 1;
         for PlannedFault { ends, fault, .. } in &round.faults {
             let node = match fault {
@@ -169,8 +170,11 @@ impl<'a> FaultInjector<'a> {
     pub fn record(&mut self, event: String) {
         self.scenario.log(&event);
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-        let (seconds, millis) = (since.as_secs() % 86_400, since.subsec_millis());
-        let (hours, minutes, seconds) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+        let seconds = since.as_secs() % 86_400;
+        let millis = since.subsec_millis();
+        let hours = seconds / 3_600;
+        let minutes = seconds / 60 % 60;
+        let seconds = seconds % 60;
         self.events.push(format!("{hours:02}:{minutes:02}:{seconds:02}.{millis:03} {event}"));
     }
 }

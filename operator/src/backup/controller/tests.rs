@@ -39,7 +39,8 @@ fn status(server: &ApiServer, name: &str) -> Value {
 
 /// A connected cluster.
 async fn connected(server: &ApiServer) -> (Context, FakeAdmin) {
-    let (ip, admin) = (address(), FakeAdmin::default());
+    let ip = address();
+    let admin = FakeAdmin::default();
     admin.script.lock().status.cluster = CLUSTER.to_bytes().to_vec().into();
     admin.serve(SocketAddr::from((ip, 7400))).await;
     let mut cluster = KVCluster::new("kv", KVClusterSpec::of_pools(vec![Pool::new("a", 1)]));

@@ -17,7 +17,8 @@ pub fn hosts(purpose: Purpose, cluster: &KVCluster, services: &[Arc<Service>]) -
     if purpose == Purpose::Peers {
         return vec![PEER_NAME.to_owned()];
     }
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     let mut hosts = Vec::new();
     for service in [names::client_service(&name), format!("*.{}", names::nodes_service(&name))] {
         hosts.extend(

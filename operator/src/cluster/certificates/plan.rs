@@ -315,7 +315,8 @@ mod tests {
     #[test]
     fn an_urgent_change_of_the_authority_gives_the_nodes_time_to_trust_it() {
         let now = START + 85 * DAY;
-        let (old, new) = (for_nodes(&issued(START)), issued(now));
+        let old = for_nodes(&issued(START));
+        let new = issued(now);
         let [Step::RollOut(both)] = &steps(Some(&new), Some(&old), 0, false, now)[..] else { panic!() };
         assert!(both[CERTIFICATE] == old[CERTIFICATE]);
         let after = |seconds| steps(Some(&new), Some(both), now, false, now + seconds);

@@ -73,7 +73,8 @@ mod tests {
     /// While a step is in progress, some nodes have the previous certificates and others the next ones.
     #[test]
     fn nodes_accept_each_other_during_each_step_to_another_ca() {
-        let (old, new) = (create(NOW), create(NOW));
+        let old = create(NOW);
+        let new = create(NOW);
         assert!(!accepts(&old, &new) && !accepts(&new, &old));
         let mut steps = vec![old];
         while let Some(current) = steps.last().filter(|current| **current != new) {
@@ -101,7 +102,8 @@ mod tests {
     /// The operator may have been down for months.
     #[test]
     fn an_expired_certificate_is_replaced_at_once() {
-        let (old, now) = (create(NOW), NOW + 200 * DAY);
+        let old = create(NOW);
+        let now = NOW + 200 * DAY;
         let declared = create(now);
         assert_eq!(next(&old, &declared, false, now).get(CERTIFICATE), declared.get(CERTIFICATE));
     }

@@ -369,7 +369,7 @@ async fn a_claim_that_cannot_grow_does_not_block_other_steps() {
 #[tokio::test]
 async fn the_connection_to_a_cluster_is_closed_once_none_of_its_nodes_responds() {
     let (server, admin, pods, resource, now) = settled(3).await;
-    let (resource, mut context) = (resource, context(&server, pods, claims(&server)));
+    let mut context = context(&server, pods, claims(&server));
     let key = NamespacedName { namespace: "shop".to_owned(), name: "kv".to_owned() };
     reconcile_at(&resource, &context, now).await.unwrap();
     assert!(context.connections.get(&key).is_some());
@@ -448,7 +448,8 @@ async fn a_service_monitor_of_another_owner_is_not_changed() {
         resource.spec.monitoring.service_monitor = wanted;
         validate(&resource, "trilith-node:1", None).unwrap()
     };
-    let (wanted, unwanted) = (cluster(crds::Switch::Enabled), cluster(crds::Switch::Disabled));
+    let wanted = cluster(crds::Switch::Enabled);
+    let unwanted = cluster(crds::Switch::Disabled);
     let foreign = json!({
         "apiVersion": "monitoring.coreos.com/v1", "kind": "ServiceMonitor",
         "metadata": { "name": "kv", "namespace": "shop" },

@@ -128,7 +128,8 @@ fn stateful_sets() {
 
 #[test]
 fn the_rest() {
-    let (small, all) = (smallest(), everything());
+    let small = smallest();
+    let all = everything();
     snapshot!("claim", claim::claim(&all, pool(&all), 10, all.uid, 100 << 30, true));
     snapshot!("config_map", config_map::config_map(&all));
     let sets = Seat::of_pool("main", 3).map(|seat| (seat, Set::default())).collect();
@@ -259,7 +260,8 @@ fn a_network_policy_without_clients_admits_none() {
 /// If this fails, the next operator upgrade restarts every storage pod of every user.
 #[test]
 fn the_hash_of_inputs_never_changes() {
-    let (small, all) = (smallest(), everything());
+    let small = smallest();
+    let all = everything();
     assert_eq!(inputs::hash(&small, pool(&small)), "40b04bd5c6");
     assert_eq!(inputs::hash(&all, pool(&all)), "7cc711134c");
 }
@@ -330,7 +332,8 @@ fn immutable_fields_do_not_follow_the_spec() {
 /// Kubernetes accepts the labels and host names for the longest names.
 #[test]
 fn the_longest_names_fit() {
-    let (cluster, pool) = ("c".repeat(25), "p".repeat(20));
+    let cluster = "c".repeat(25);
+    let pool = "p".repeat(20);
     // A StatefulSet appends a hash of up to ten characters to its name, as a label.
     assert!(names::stateful_set(&cluster, &pool, 99_999).len() + 1 + 10 <= 63);
     assert!(names::pod(&cluster, &pool, 99_999).len() <= 63);

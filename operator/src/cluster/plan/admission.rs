@@ -63,7 +63,8 @@ pub(super) fn rejected_replacement(
     steps.iter().find_map(|step| {
         let seat = replaced_seat(observed, step)?;
         let pod = pod_after(intent, observed, &[planned, steps].concat(), seat)?;
-        let (why, name) = (observed.rejections.get(&pod)?, intent.pod_name(&pod.seat));
+        let why = observed.rejections.get(&pod)?;
+        let name = intent.pod_name(&pod.seat);
         let message = format!("{name} is not restarted, because its replacement would be rejected: {why}");
         Some(Problem { reason: Reason::ObjectRejected, message })
     })
@@ -106,7 +107,8 @@ pub(super) fn recover_missing_pods(intent: &Intent, observed: &ObservedCluster) 
 /// The missing pod of a pool, if it shows that the template has failed: a node or its replacement cannot
 /// start with it, but could with the last good one.
 pub(super) fn failed_pod(intent: &Intent, observed: &ObservedCluster, pool: &str) -> Option<MissingPod> {
-    let (missing, template) = (observed.overdue_pod(pool)?, observed.templates.get(pool)?);
+    let missing = observed.overdue_pod(pool)?;
+    let template = observed.templates.get(pool)?;
     // An Event may be about a cause that is gone, until the `StatefulSet` has tried again.
     let retries = missing.since..=observed.now - POD_CREATION_SECONDS;
     let is_rejected = observed.rejection(&missing.seat, &missing.inputs).is_some()

@@ -92,7 +92,8 @@ pub(super) fn update_claims(
                     ),
                 });
             } else {
-                let (from, to) = (claim.requested, pool.storage);
+                let from = claim.requested;
+                let to = pool.storage;
                 steps.push(Step::GrowClaim { claim: claim.name.clone(), from, to });
             }
         }

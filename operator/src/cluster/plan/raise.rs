@@ -13,6 +13,7 @@ pub(super) fn raise(intent: &Intent, observed: &ObservedCluster) -> Option<Step>
     if view.nodes.values().any(|node| !node.alive) {
         return None;
     }
-    let (from, to) = (view.cluster_version, view.nodes.values().map(|node| node.supports_version).min()?);
+    let from = view.cluster_version;
+    let to = view.nodes.values().map(|node| node.supports_version).min()?;
     (from < to).then_some(Step::RaiseVersion { from, to })
 }

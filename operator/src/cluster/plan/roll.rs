@@ -341,7 +341,8 @@ pub(super) fn roll_back(intent: &Intent, observed: &ObservedCluster) -> Vec<Step
 
 /// Whether a changed pod did not become ready in time.
 fn has_failed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
-    let (now, timeout) = (observed.now, intent.update.timeout);
+    let now = observed.now;
+    let timeout = intent.update.timeout;
     let view = observed.data.known();
     let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
     let lacks_nodes = view.is_none_or(|view| view.nodes.values().any(is_down));

@@ -408,7 +408,8 @@ fn balanced(facts: Facts<'_>) -> Finding {
 /// not connect to a secure cluster without TLS.
 fn secure(facts: Facts<'_>) -> Option<Finding> {
     let view = view(&facts)?;
-    let (mode, declared) = (current_mode(view), facts.intent.security);
+    let mode = current_mode(view);
+    let declared = facts.intent.security;
     let allows_plaintext = view.settings.get(PLAINTEXT_CLIENTS).is_some_and(|set| set.value == "on");
     let (reason, message) = match security_obstacle(view) {
         _ if mode == declared && mode == SecurityMode::Required && allows_plaintext => {

@@ -57,8 +57,8 @@ fn resources_without_memory_keep_the_default_memory() {
 #[test]
 fn alternative_names_are_allowed_hosts() {
     let named = |names: &[&str]| {
-        let (listeners, config) =
-            (json!({ "alternativeNames": names }), json!({ "allowed_hosts": "own.test" }));
+        let listeners = json!({ "alternativeNames": names });
+        let config = json!({ "allowed_hosts": "own.test" });
         cluster(json!({ "pools": [{ "name": "a" }], "listeners": listeners, "config": config }))
     };
     let hosts = |names| validate(&named(names), DEFAULT, None).unwrap().config["allowed_hosts"].to_string();

@@ -97,7 +97,8 @@ fn condition(server: &ApiServer, type_: &str) -> (String, String) {
 
 #[tokio::test]
 async fn a_table_is_created_once() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     for _ in 0..3 {
         reconcile_at(&declared(&server), &context, now()).await.unwrap();
@@ -121,7 +122,8 @@ async fn a_table_is_created_once() {
 /// While a node is down, hundreds of tables may be unhealthy at once.
 #[tokio::test]
 async fn an_unhealthy_table_causes_little_load_on_the_cluster() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     for _ in 0..3 {
         reconcile_at(&declared(&server), &context, now()).await.unwrap();
@@ -136,7 +138,8 @@ async fn an_unhealthy_table_causes_little_load_on_the_cluster() {
 
 #[tokio::test]
 async fn a_missing_cluster_is_reported_once() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, None).await;
     let mut events = 0;
     for _ in 0..3 {
@@ -150,7 +153,8 @@ async fn a_missing_cluster_is_reported_once() {
 
 #[tokio::test]
 async fn a_restarted_operator_keeps_the_status_until_it_is_connected() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     // The same applies while a node is unreachable.
     let context = context(&server, &admin, Some(Reason::NodesNotReady)).await;
     let table = declared(&server);
@@ -162,7 +166,8 @@ async fn a_restarted_operator_keeps_the_status_until_it_is_connected() {
 
 #[tokio::test]
 async fn a_cluster_that_is_being_created_gets_no_requests() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::Bootstrapping)).await;
     reconcile_at(&declared(&server), &context, now()).await.unwrap();
     assert!(admin.script.lock().orders.is_empty());
@@ -171,7 +176,8 @@ async fn a_cluster_that_is_being_created_gets_no_requests() {
 
 #[tokio::test]
 async fn a_table_of_a_hibernated_cluster_is_not_ready() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::Hibernated)).await;
     reconcile_at(&declared(&server), &context, now()).await.unwrap();
     assert!(admin.script.lock().orders.is_empty());
@@ -184,7 +190,8 @@ async fn a_table_of_a_hibernated_cluster_is_not_ready() {
 /// The pods of the cluster were deleted, and a node of another cluster has their address now.
 #[tokio::test]
 async fn no_table_of_another_cluster_is_changed() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     set_cluster(&admin, ClusterId(Uuid::from_u128(0xc2)));
     reconcile_at(&declared(&server), &context, now()).await.unwrap();
@@ -211,7 +218,8 @@ async fn no_table_of_another_cluster_is_changed() {
 
 #[tokio::test]
 async fn a_rejected_table_is_reported_once_and_retried_with_backoff() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     admin.script.lock().create_table_error =
         Some(Status::failed_precondition("3 replicas need as many serving nodes, and there are 1"));
@@ -229,7 +237,8 @@ async fn a_rejected_table_is_reported_once_and_retried_with_backoff() {
 
 #[tokio::test]
 async fn a_table_without_room_is_blocked_until_there_is_room() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let message = "table orders needs 24 more replicas, and the nodes have room for 6";
     admin.script.lock().create_table_error = Some(Status::resource_exhausted(message));
@@ -251,7 +260,8 @@ async fn a_table_without_room_is_blocked_until_there_is_room() {
 
 #[tokio::test]
 async fn a_cluster_that_stays_unavailable_gets_no_new_tables() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::NoLeader)).await;
     let later = now() + Duration::from_secs(10);
     reconcile_at(&declared(&server), &context, later).await.unwrap();
@@ -264,7 +274,8 @@ async fn a_cluster_that_stays_unavailable_gets_no_new_tables() {
 
 #[tokio::test]
 async fn a_table_is_dropped_before_its_resource_under_the_delete_policy() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let drops = |server: &ApiServer| {
         let mut table = declared(server);
@@ -282,7 +293,8 @@ async fn a_table_is_dropped_before_its_resource_under_the_delete_policy() {
 
 #[tokio::test]
 async fn an_invalid_resource_can_be_deleted() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let mut invalid = deleted(declared(&server));
     invalid.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
@@ -300,7 +312,8 @@ async fn an_invalid_resource_can_be_deleted() {
 
 #[tokio::test]
 async fn a_table_is_created_from_a_backup_and_never_empty_instead() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let restored = |server: &ApiServer| {
         let mut table = declared(server);
@@ -327,7 +340,8 @@ async fn a_table_is_created_from_a_backup_and_never_empty_instead() {
 /// The table may be in the backup.
 #[tokio::test]
 async fn a_cluster_that_is_being_restored_gets_no_new_tables() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let mut context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let key = NamespacedName { namespace: "shop".to_owned(), name: "kv".to_owned() };
     let mut cluster = KVCluster::clone(&context.declared_cluster(&key).unwrap());
@@ -341,7 +355,8 @@ async fn a_cluster_that_is_being_restored_gets_no_new_tables() {
 
 #[tokio::test]
 async fn a_dropped_table_does_not_return_empty() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     for _ in 0..2 {
         reconcile_at(&declared(&server), &context, now()).await.unwrap();
@@ -358,7 +373,8 @@ async fn a_dropped_table_does_not_return_empty() {
 
 #[tokio::test]
 async fn a_restore_to_a_mark_can_be_corrected_and_applies_once() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let restore_to = async |mark: &str| {
         for _ in 0..2 {
@@ -385,7 +401,8 @@ async fn a_restore_to_a_mark_can_be_corrected_and_applies_once() {
 
 #[tokio::test]
 async fn a_deleted_namespace_drops_no_table() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     reconcile_at(&declared(&server), &context, now()).await.unwrap();
     server.terminate_namespace("shop");
@@ -399,7 +416,8 @@ async fn a_deleted_namespace_drops_no_table() {
 
 #[tokio::test]
 async fn a_late_reconcile_of_a_deleted_resource_does_not_give_its_status_to_the_next_one() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let mut earlier = declared(&server);
     earlier.metadata.uid = Some("earlier".to_owned());
@@ -410,7 +428,8 @@ async fn a_late_reconcile_of_a_deleted_resource_does_not_give_its_status_to_the_
 
 #[tokio::test]
 async fn argo_cd_shows_the_health_of_a_table() {
-    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let server = ApiServer::default();
+    let admin = FakeAdmin::default();
     let health = async |cluster: Option<Reason>| {
         reconcile_at(&declared(&server), &context(&server, &admin, cluster).await, now()).await.unwrap();
         fixtures::health(&declared(&server))
@@ -434,7 +453,8 @@ async fn argo_cd_shows_the_health_of_a_table() {
         cluster: Cluster::Reachable,
         ..Default::default()
     };
-    let (before, valid) = (table.status.take().unwrap(), validate(&table).unwrap());
+    let before = table.status.take().unwrap();
+    let valid = validate(&table).unwrap();
     let outcome = crate::table::apply::Outcome::default();
     table.status = Some(status(&before, &valid, 1, (&observed, &Plan::default(), &outcome), now()));
     assert_eq!(fixtures::health(&table), "Degraded", "an index has failed");

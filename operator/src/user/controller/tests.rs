@@ -53,7 +53,8 @@ fn clusters() -> Store<KVCluster> {
 
 /// A connected cluster.
 async fn connected(server: &ApiServer) -> (Context, FakeAdmin) {
-    let (ip, admin) = (address(), FakeAdmin::default());
+    let ip = address();
+    let admin = FakeAdmin::default();
     admin.script.lock().status.cluster = CLUSTER.to_bytes().to_vec().into();
     admin.serve(SocketAddr::from((ip, 7400))).await;
     let context = fixtures::context(server, Caches { clusters: clusters(), ..caches(server) });
@@ -151,7 +152,8 @@ async fn a_user_with_service_accounts_has_no_password() {
     assert_eq!(password(&secret), None);
     let script = admin.script.lock();
     let keys = r#"{"keys":[]}"#.to_owned();
-    let (issuer, audience) = ("https://api".to_owned(), "trilith/shop/kv".to_owned());
+    let issuer = "https://api".to_owned();
+    let audience = "trilith/shop/kv".to_owned();
     assert_eq!(script.token_issuer, Some(v1::TokenIssuer { issuer, audience, keys }));
     let identity = |name| Some(Kind::ServiceAccount(format!("system:serviceaccount:{name}")));
     let identities = ["shop:web", "team:app"].map(|name| v1::Credential { kind: identity(name) }).into();
@@ -331,7 +333,8 @@ async fn an_accepted_copy_follows_the_secret_and_keeps_what_the_team_has_added()
     let mut user = copied_user();
     user.spec.secret.annotations.insert("replicate-to".to_owned(), "all".to_owned());
     let is_current = || {
-        let (copy, mut expected) = (server.object(COPY).unwrap(), server.object(SECRET).unwrap());
+        let copy = server.object(COPY).unwrap();
+        let mut expected = server.object(SECRET).unwrap();
         expected["data"]["own"] = accepting("")["data"]["own"].clone();
         copy["data"] == expected["data"] && copy["metadata"]["annotations"] == json!({ COPY_OF: "shop/ann" })
     };

@@ -175,9 +175,10 @@ fn divisions(
     let (Some(first), Some(last)) = (old.first(), old.last()) else { return Vec::new() };
     let whole = BucketRange { first: first.buckets.first, last: last.buckets.last };
     let work = |range| CostModel::leader_work(loads.of_range(first.table, range));
-    let (total, largest) = (work(whole), old.iter().map(|old| work(old.buckets)).fold(0.0, f64::max));
-    let (nodes, largest_node) =
-        (capacities.iter().sum::<usize>(), capacities.iter().max().copied().unwrap_or(1));
+    let total = work(whole);
+    let largest = old.iter().map(|old| work(old.buckets)).fold(0.0, f64::max);
+    let nodes = capacities.iter().sum::<usize>();
+    let largest_node = capacities.iter().max().copied().unwrap_or(1);
     let most = ((MAX_GROWTH * total / largest).ceil() as usize * largest_node).min(2 * nodes);
     // Each node leads one or two partitions, or each second node, each third, and so on.
     let counts = (1..=nodes).map(|step| nodes.div_ceil(step)).filter(|count| *count < most).chain([most]);
@@ -210,7 +211,9 @@ fn divisions(
 /// The first buckets of parts with about the same work. There are fewer parts if single buckets have more.
 fn equal_starts(loads: &Loads, table: TableId, range: BucketRange, parts: usize) -> Vec<Bucket> {
     let work_per_part = CostModel::leader_work(loads.of_range(table, range)) / parts.max(1) as f64;
-    let (mut starts, mut before, mut last_part) = (vec![range.first], 0.0, None);
+    let mut starts = vec![range.first];
+    let mut before = 0.0;
+    let mut last_part = None;
     for (bucket, rate) in range.iter().zip(loads.of_buckets(table, range)) {
         let work = CostModel::leader_work(*rate);
         if work > 0.0 {

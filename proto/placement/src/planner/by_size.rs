@@ -32,7 +32,8 @@ pub(super) fn even_layout<'a>(cluster: &Cluster<'_>, current: &Draft<'a>) -> Dra
     let mean = sums(current).iter().sum::<f64>() / nodes.available.iter().count().max(1) as f64;
     let margin = (mean * TOLERANCE).max(LARGE_PARTITION_BYTES as f64);
     let moved = |mut draft: Draft<'a>| {
-        let (weights, capacity) = (&weights(&draft), &nodes.table(1.0));
+        let weights = &weights(&draft);
+        let capacity = &nodes.table(1.0);
         even_out(&mut draft, Goal { weights, capacity, margin, floor: 0.0, steps: Steps::All });
         draft
     };
@@ -41,7 +42,8 @@ pub(super) fn even_layout<'a>(cluster: &Cluster<'_>, current: &Draft<'a>) -> Dra
     for parts in 1..=MAX_PARTS_PER_NODE {
         let Some(split) = with_parts_of(cluster, current, mean / f64::from(parts)) else { continue };
         let split = moved(split);
-        let (before, after) = (sums(&best), sums(&split));
+        let before = sums(&best);
+        let after = sums(&split);
         let differs = before.iter().zip(&after).any(|(before, after)| (before - after).abs() > margin);
         if differs && squares(&after) < squares(&before) {
             best = split;

@@ -51,7 +51,9 @@ impl<'a> CostModel<'a> {
                 .or_default()
                 .push((node, time));
         }
-        let (mut capacity, mut used, mut machines) = (nodes.table(1.0), nodes.table(0.0), Vec::new());
+        let mut capacity = nodes.table(1.0);
+        let mut used = nodes.table(0.0);
+        let mut machines = Vec::new();
         for members in by_machine.into_values() {
             let usable_cores = |time: &ProcessorTime| time.used + time.machine_idle / members.len() as f64;
             let least = members.iter().map(|(_, time)| time.limit * MIN_CAPACITY).fold(0.0, f64::max);

@@ -186,6 +186,7 @@ pub(super) fn next_replacement(
             let after: Vec<_> = current.iter().map(|node| if node == from { *to } else { *node }).collect();
             PartitionReplicas::colocation(&after, nodes)
         })?;
-    let (from, to) = (nodes.id(from), nodes.id(to));
+    let from = nodes.id(from);
+    let to = nodes.id(to);
     Some(Move::Replace { partition: partition.id, replica: partition.replica_on(from)?.id, from, to })
 }

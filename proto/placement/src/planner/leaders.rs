@@ -78,7 +78,8 @@ impl<'a> LeaderLayout<'a> {
     pub(super) fn moves(&self) -> impl Iterator<Item = Move> {
         self.partitions.iter().filter_map(|led| {
             let from = led.before.filter(|before| *before != led.after)?;
-            let (from, to) = (self.nodes.id(from), self.nodes.id(led.after));
+            let from = self.nodes.id(from);
+            let to = self.nodes.id(led.after);
             Some(Move::TransferLeader { partition: led.partition, from, to })
         })
     }
@@ -99,7 +100,8 @@ impl<'a> LeaderLayout<'a> {
 
     fn push(&mut self, replicas: &PartitionReplicas, before: Option<NodeIndex>, now: NodeIndex) {
         self.by_node[now].insert(self.partitions.len());
-        let (partition, voters) = (replicas.partition, self.voters(replicas));
+        let partition = replicas.partition;
+        let voters = self.voters(replicas);
         self.partitions.push(PartitionLeader { partition, before, after: now, voters });
     }
 

@@ -169,7 +169,8 @@ proptest! {
                     if !usable.contains(from) {
                         continue;
                     }
-                    let (there, here) = (shared(&sketch, *to, &rest), shared(&sketch, *from, &rest));
+                    let there = shared(&sketch, *to, &rest);
+                    let here = shared(&sketch, *from, &rest);
                     prop_assert!(there >= here, "replicas could be separated better");
                     prop_assert!(there > here || load(*to) + 2 > load(*from), "loads could be more even");
                 }
@@ -265,7 +266,8 @@ proptest! {
         prop_assert!(plans.len() <= 1 && count(&plans).0 == 0);
         // The minimum number of transfers is the excess above, or the deficit below, the mean.
         let total: usize = before.iter().sum();
-        let (floor, ceil) = (total / before.len(), total.div_ceil(before.len()));
+        let floor = total / before.len();
+        let ceil = total.div_ceil(before.len());
         let above: usize = before.iter().map(|led| led.saturating_sub(ceil)).sum();
         let below: usize = before.iter().map(|led| floor.saturating_sub(*led)).sum();
         let all_anywhere = sketch.map.partitions.values().all(|part| part.replicas.len() == before.len());
@@ -294,7 +296,8 @@ proptest! {
             return Ok(());
         }
         let at = which.index(moves.len());
-        let (partition, nodes) = (moves[at].partition(), &sketch.map.nodes);
+        let partition = moves[at].partition();
+        let nodes = &sketch.map.nodes;
         let idle: Vec<_> = nodes.values().filter(|known| known.state != NodeState::Serving).collect();
         let held = sketch.map.partitions[&partition].replicas.clone();
         let holder = other.get(&held).node;

@@ -232,10 +232,8 @@ impl Rebalancer {
             let pairs = pairs.filter(|(lower, upper)| is_quiet(lower) && is_quiet(upper)).filter_map(
                 |(lower, upper)| {
                     let apart = upper.replicas.iter().filter(|node| !lower.replicas.contains(node)).count();
-                    let (bytes, most) = (
-                        lower.bytes + upper.bytes,
-                        if apart == 0 { MAX_MERGED_BYTES } else { MIN_PART_BYTES },
-                    );
+                    let bytes = lower.bytes + upper.bytes;
+                    let most = if apart == 0 { MAX_MERGED_BYTES } else { MIN_PART_BYTES };
                     (bytes <= most).then_some((
                         apart,
                         bytes,

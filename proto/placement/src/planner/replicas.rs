@@ -59,7 +59,8 @@ impl Loads for Layout<'_> {
 
     fn balancing_moves(&self) -> Vec<(usize, NodeIndex, NodeIndex)> {
         let balancing_move = |(at, replicas): (usize, &PartitionReplicas)| {
-            let (from, to) = (replicas.lost()?, replicas.gained()?);
+            let from = replicas.lost()?;
+            let to = replicas.gained()?;
             let is_as_separated = || {
                 PartitionReplicas::colocation(&replicas.before, self.nodes)
                     == PartitionReplicas::colocation(&replicas.after, self.nodes)

@@ -78,7 +78,8 @@ pub(super) fn weigh(draft: &Draft<'_>, weights: &[Weight]) -> PerNode<f64> {
 /// Changes the draft until no step is left.
 pub(super) fn even_out(draft: &mut Draft<'_>, goal: Goal<'_>) {
     let nodes = draft.nodes;
-    let (mut replicas, mut movable) = (nodes.table(0), nodes.table(BTreeSet::new()));
+    let mut replicas = nodes.table(0);
+    let mut movable = nodes.table(BTreeSet::new());
     for (at, (partition, weight)) in draft.partitions.iter().zip(goal.weights).enumerate() {
         for node in &partition.replicas {
             replicas[*node] += 1;

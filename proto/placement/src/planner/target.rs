@@ -82,7 +82,8 @@ impl Target {
                 } else if let (Some(from), Some(to)) = (part.before.first(), nodes.first())
                     && from != to
                 {
-                    let (from, to) = (current.nodes.id(*from), current.nodes.id(*to));
+                    let from = current.nodes.id(*from);
+                    let to = current.nodes.id(*to);
                     plan.moves.push(Move::TransferLeader { partition: partition.id, from, to });
                 }
             }

@@ -78,7 +78,9 @@ impl History {
                     ..SavedHistory::default()
                 })
             });
-            let (number, saved, tables) = (self.increments, saved.collect(), self.tables.clone());
+            let number = self.increments;
+            let saved = saved.collect();
+            let tables = self.tables.clone();
             let increment =
                 BackupIncrement { number, started_ms, saved, tables, ..BackupIncrement::default() };
             self.catalog.add_increment(&increment).await.unwrap();
@@ -87,12 +89,14 @@ impl History {
     }
 
     async fn back_up(&mut self) -> &mut Self {
-        let (id, moment_ms, mut tables) =
-            (backup_id(self.second), START_MS + self.second * 1_000, Vec::new());
+        let id = backup_id(self.second);
+        let moment_ms = START_MS + self.second * 1_000;
+        let mut tables = Vec::new();
         for entry in &self.tables {
             let path = Catalog::data_path(&id, entry.table, 0, 7);
             self.catalog.store().create(&path, Vec::new()).await.unwrap();
-            let (table, revision) = (entry.table, self.second);
+            let table = entry.table;
+            let revision = self.second;
             let file = BackupFile {
                 path,
                 table,

@@ -113,7 +113,8 @@ fn read_credentials(folder: &Path) -> Result<Credentials, BackupError> {
     let unreadable = |path: &Path, error: io::Error| {
         BackupError::Options(format!("cannot read the credentials in {}: {error}", path.display()))
     };
-    let (mut options, mut keys) = (Vec::new(), KeyRing::new(None));
+    let mut options = Vec::new();
+    let mut keys = KeyRing::new(None);
     for entry in fs::read_dir(folder).map_err(|error| unreadable(folder, error))? {
         let path = entry.map_err(|error| unreadable(folder, error))?.path();
         let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default().to_ascii_lowercase();

@@ -80,7 +80,8 @@ fn check_tree_nodes(store: &MemoryStore) -> u8 {
     };
     let mut body = item.value.slice(HEADER_BYTES..);
     let root = take_block(&mut body).and_then(|_| TreeNode::decode(take_block(&mut body)?)).unwrap();
-    let (header, height) = (Header::of(&item.value).unwrap(), root.height());
+    let header = Header::of(&item.value).unwrap();
+    let height = root.height();
     assert_eq!(header.length, root.len());
     let mut nodes = vec![root];
     while let Some(node) = nodes.pop() {
@@ -100,7 +101,8 @@ fn check_entries(store: &mut MemoryStore, expected: &[Entry]) {
     check_tree_nodes(store);
     let mut context = context_of(store);
     let mut collection = Collection::open(&mut context, &KEY, Kind::Set).unwrap();
-    let (mut tree, length) = (collection.tree(&mut context, 0), expected.len());
+    let mut tree = collection.tree(&mut context, 0);
+    let length = expected.len();
     assert!(tree.range(0..u64::MAX, false).unwrap() == expected);
     let middle = tree.range(length as u64 / 3..length as u64 / 2, true).unwrap();
     assert!(middle.iter().rev().eq(&expected[length / 3..length / 2]));
@@ -121,11 +123,13 @@ proptest! {
 
     #[test]
     fn a_tree_with_keys_is_a_map(commands in commands(), prefix in prop_oneof![Just(0), 100..900_usize]) {
-        let (mut store, mut model) = (MemoryStore::default(), BTreeMap::new());
+        let mut store = MemoryStore::default();
+        let mut model = BTreeMap::new();
         for changes in commands {
             change_tree(&mut store, |tree| changes.iter().for_each(|change| match *change {
                 Change::Insert { first, count, bytes } => for number in first..first + count {
-                    let (key, value) = (key_of(number, prefix), value_of(number, bytes));
+                    let key = key_of(number, prefix);
+                    let value = value_of(number, bytes);
                     assert_eq!(tree.insert(key.clone(), value.clone()).unwrap(), model.insert(key, value));
                 },
                 Change::Remove { first, count } => {
@@ -136,7 +140,8 @@ proptest! {
                     }
                 }
                 Change::RemoveRange { first, count } => {
-                    let (ranks, mut rank) = (ranks_of(first, count, model.len()), 0..);
+                    let ranks = ranks_of(first, count, model.len());
+                    let mut rank = 0..;
                     tree.remove_range(ranks.start as u64..ranks.end as u64).unwrap();
                     model.retain(|_, _| !ranks.contains(&rank.next().unwrap()));
                 }
@@ -154,7 +159,8 @@ proptest! {
 
     #[test]
     fn a_tree_without_keys_is_a_vector(commands in commands()) {
-        let (mut store, mut model) = (MemoryStore::default(), Vec::new());
+        let mut store = MemoryStore::default();
+        let mut model = Vec::new();
         for changes in commands {
             change_tree(&mut store, |tree| changes.iter().for_each(|change| match *change {
                 Change::Insert { first, count, bytes } => for number in first..first + count {
@@ -199,7 +205,8 @@ fn the_work_for_one_element_does_not_depend_on_the_length() {
 #[test]
 fn a_queue_does_not_grow_with_its_age() {
     for (push, pop) in [("LPUSH", "RPOP"), ("RPUSH", "LPOP")] {
-        let (mut store, job) = (MemoryStore::default(), "j".repeat(1100));
+        let mut store = MemoryStore::default();
+        let job = "j".repeat(1100);
         for round in 0..1500 {
             store.run_line(&format!("{push} k {job}{round}"));
             if let Some(oldest) = usize::checked_sub(round, 700) {
@@ -220,8 +227,8 @@ fn a_queue_does_not_grow_with_its_age() {
 #[test]
 fn scattered_removals_merge_tree_nodes() {
     let mut store = MemoryStore::default();
-    let (members, removed): (Vec<_>, _) =
-        ((0..10_000).map(|number| format!("member-{number}")).collect(), 9_800);
+    let members: Vec<_> = (0..10_000).map(|number| format!("member-{number}")).collect();
+    let removed = 9_800;
     store.run_line(&format!("SADD k {}", members.join(" ")));
     let tree_nodes_before = store.tree_nodes.len();
     check(&mut store, &format!("SREM k {} -> {removed}", members[..removed].join(" ")));
@@ -278,7 +285,8 @@ fn damage_causes_no_panic() {
     assert!(intact.tree_nodes.len() > 2);
     for (number, tree_node) in &intact.tree_nodes {
         for bytes in damaged(tree_node) {
-            let (mut store, is_truncated) = (intact.clone(), bytes.len() < tree_node.len());
+            let mut store = intact.clone();
+            let is_truncated = bytes.len() < tree_node.len();
             store.tree_nodes.insert(number.clone(), bytes);
             let [all, ..] = run(store);
             assert!(!is_truncated || all == Err(Error::Interrupted));

@@ -33,7 +33,9 @@ fn a_scan_returns_each_lasting_field_once() {
     for number in 0..500 {
         store.run_line(&format!("HSET h stays-{number} a goes-{number} a"));
     }
-    let (mut cursor, mut found, mut round) = ("0".to_owned(), BTreeSet::new(), 0);
+    let mut cursor = "0".to_owned();
+    let mut found = BTreeSet::new();
+    let mut round = 0;
     while round == 0 || cursor != "0" {
         let reply = store.run_line(&format!("HSCAN h {cursor} MATCH stays-* NOVALUES"));
         let Reply::Array(parts) = reply else { panic!("{reply:?}") };

@@ -146,7 +146,8 @@ impl BlockReader {
                 }
                 Block::TextScore => return Ok(Some(vec![input.word()?, input.text_score()?])),
                 Block::BinaryScore => {
-                    let (member, score) = (input.word()?, f64::from_le_bytes(input.array()?));
+                    let member = input.word()?;
+                    let score = f64::from_le_bytes(input.array()?);
                     return Ok(Some(vec![member, format!("{score:e}").into()]));
                 }
                 Block::Packed(packing) => packing,

@@ -94,7 +94,8 @@ fn listpack_word(rest: &mut Bytes) -> Option<Bytes> {
         _ => return None,
     };
     // The length follows with seven bits in each byte, the highest ones first.
-    let (length, mut found) = (before - rest.len(), 0);
+    let length = before - rest.len();
+    let mut found = 0;
     while found < length {
         found = (found << 7) | usize::from(rest.try_get_u8().ok()? & 0x7f);
     }

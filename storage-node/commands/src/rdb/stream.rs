@@ -57,7 +57,8 @@ struct Group {
 
 impl StreamReader {
     pub fn begin(input: &mut RdbInput<impl BufRead>, version: u8) -> io::Result<Self> {
-        let (node, group) = (TreeNode::default(), Group::default());
+        let node = TreeNode::default();
+        let group = Group::default();
         Ok(Self { version, remaining_nodes: input.length()?, node, remaining_groups: None, group })
     }
 
@@ -85,7 +86,9 @@ impl StreamReader {
     }
 
     fn read_ids(&mut self, input: &mut RdbInput<impl BufRead>) -> io::Result<Element> {
-        let (mut added, last_id, mut max_deleted_id) = (input.length()?, read_id(input)?, id_word(0));
+        let mut added = input.length()?;
+        let last_id = read_id(input)?;
+        let mut max_deleted_id = id_word(0);
         if self.version >= 2 {
             read_id(input)?;
             (max_deleted_id, added) = (read_id(input)?, input.length()?);
@@ -95,7 +98,8 @@ impl StreamReader {
     }
 
     fn read_group(&mut self, input: &mut RdbInput<impl BufRead>) -> io::Result<Element> {
-        let (name, last_id) = (input.word()?, read_id(input)?);
+        let name = input.word()?;
+        let last_id = read_id(input)?;
         let entries_read = if self.version >= 2 { input.length()? as i64 } else { -1 };
         let count = input.length()?;
         if count > MAX_PENDING_ENTRIES {
@@ -177,7 +181,8 @@ impl Group {
         let id = u128::from_be_bytes(input.array()?);
         let found = self.pending.binary_search_by_key(&id, |(id, ..)| *id).ok();
         let (_, time, count) = found.and_then(|at| self.pending.get(at)).ok_or_else(damaged)?;
-        let (time, count): (Bytes, Bytes) = (time.to_string().into(), count.to_string().into());
+        let time: Bytes = time.to_string().into();
+        let count: Bytes = count.to_string().into();
         Ok(Some(vec!["pending".into(), self.name.clone(), id_word(id), self.consumer.clone(), time, count]))
     }
 }
@@ -194,7 +199,8 @@ fn counted_words(words: &mut PackedWords, width: i64) -> io::Result<Vec<Bytes>> 
 }
 
 fn read_id(input: &mut RdbInput<impl BufRead>) -> io::Result<Bytes> {
-    let (ms, sequence) = (input.length()?, input.length()?);
+    let ms = input.length()?;
+    let sequence = input.length()?;
     Ok(format!("{ms}-{sequence}").into())
 }
 

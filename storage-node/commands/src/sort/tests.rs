@@ -47,7 +47,8 @@ fn patterns_name_strings_and_fields() {
 
 #[test]
 fn rights_apply_to_the_keys_in_options() {
-    let (readable, writable) = ([Bytes::from("r")], [Bytes::from("w")]);
+    let readable = [Bytes::from("r")];
+    let writable = [Bytes::from("w")];
     let environment =
         Environment { readable: &readable, writable: &writable, ..MemoryStore::environment(None) };
     let transcript = "

@@ -62,7 +62,8 @@ pub(super) fn store_combination(
 
 pub(super) fn zintercard(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let mut combination = Combination::parse(context, words, Operation::Intersection, Output::Count)?;
-    let (limit, mut count) = (combination.limit, 0);
+    let limit = combination.limit;
+    let mut count = 0;
     combination.filter_first_input(context, |_, _, _| {
         count += 1;
         Ok(if count == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
@@ -87,7 +88,9 @@ impl Combination {
         let mut inputs = keys.iter().map(|key| Input::open(context, key)).collect::<Result<Vec<_>>>()?;
 
         let has_weights = operation != Operation::Difference && output != Output::Count;
-        let (mut aggregate, mut with_scores, mut limit) = (sum as Aggregate, false, 0);
+        let mut aggregate = sum as Aggregate;
+        let mut with_scores = false;
+        let mut limit = 0;
         while let [option, others @ ..] = options {
             options = match others {
                 _ if has_weights && is(option, "WEIGHTS") && others.len() >= inputs.len() => {

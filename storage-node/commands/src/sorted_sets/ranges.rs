@@ -95,7 +95,9 @@ impl Query {
         mut from: Option<End>,
         is_reply: bool,
     ) -> Result<Self> {
-        let (mut offset, mut count, mut with_scores) = (0, -1, false);
+        let mut offset = 0;
+        let mut count = -1;
+        let mut with_scores = false;
         let mut options = rest(words, 2);
         while let [option, others @ ..] = options {
             options = others;
@@ -110,7 +112,8 @@ impl Query {
                 _ => return Err(Error::syntax()),
             }
         }
-        let (by, from) = (by.unwrap_or(RangeKind::Rank), from.unwrap_or(End::Min));
+        let by = by.unwrap_or(RangeKind::Rank);
+        let from = from.unwrap_or(End::Min);
         if by == RangeKind::Rank && count != -1 {
             return Err(Error::new(
                 "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -209,7 +212,8 @@ impl Position {
 /// The number of smaller members. As in Redis, it is only defined if the scores keep the members in order.
 fn rank_of_member(context: &mut Context<'_>, set: &mut SortedSet, member: &[u8]) -> Result<u64> {
     let Some((_, score)) = set.range(context, 0..1, End::Min)?.pop() else { return Ok(0) };
-    let (mut low, mut high) = (set.rank(context, score, member)?, set.len());
+    let mut low = set.rank(context, score, member)?;
+    let mut high = set.len();
     // That is the result if all scores are equal, so the binary search tries it first.
     let mut middle = low;
     while low < high {

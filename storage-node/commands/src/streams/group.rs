@@ -78,7 +78,8 @@ impl PendingEntry {
     }
 
     pub fn decode(id: Id, mut value: Bytes) -> Option<Self> {
-        let (delivered_at_ms, delivery_count) = (value.try_get_u64().ok()?, value.try_get_u64().ok()?);
+        let delivered_at_ms = value.try_get_u64().ok()?;
+        let delivery_count = value.try_get_u64().ok()?;
         Some(Self { id, consumer: value, delivered_at_ms, delivery_count })
     }
 }
@@ -288,7 +289,8 @@ impl Stream {
         if let Some(before) = before.filter(|before| before.consumer != entry.consumer) {
             self.tree_to_change(context, PENDING_BY_CONSUMER).remove(&group.index_key(&before))?;
         }
-        let (time, count) = (entry.delivered_at_ms.to_be_bytes(), entry.delivery_count.to_be_bytes());
+        let time = entry.delivered_at_ms.to_be_bytes();
+        let count = entry.delivery_count.to_be_bytes();
         let value = [&time[..], &count, &entry.consumer].concat();
         self.put(context, PENDING, entry.id.key(&group.prefix), value.into())?;
         self.put(context, PENDING_BY_CONSUMER, group.index_key(entry), Bytes::new())

@@ -78,7 +78,9 @@ pub(super) fn no_such_group(key: &[u8], name: &[u8]) -> Error {
 
 /// Parses MKSTREAM and ENTRIESREAD.
 fn parse_options(words: &[Bytes]) -> Result<(bool, Option<u64>)> {
-    let (mut creates_stream, mut entries_read, mut options) = (false, None, rest(words, 5));
+    let mut creates_stream = false;
+    let mut entries_read = None;
+    let mut options = rest(words, 5);
     loop {
         options = match options {
             [] => return Ok((creates_stream, entries_read)),

@@ -35,7 +35,8 @@ enum Outcome {
 }
 
 pub(super) fn xack(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let (mut stream, mut count) = (Stream::open(context, word(words, 1))?, 0);
+    let mut stream = Stream::open(context, word(words, 1))?;
+    let mut count = 0;
     if let Some(group) = stream.group(context, word(words, 2))? {
         for id in Id::parse_all(rest(words, 3))? {
             count += i64::from(stream.remove_pending(context, &group, id)?);
@@ -53,9 +54,11 @@ pub(super) fn xpending(context: &mut Context<'_>, words: &[Bytes]) -> Result<Rep
         arguments => (0, arguments),
     };
     let [start, end, count, others @ ..] = arguments else { return Err(Error::syntax()) };
-    let (count, consumer) = (zero_if_negative(integer(count)?), others.first());
+    let count = zero_if_negative(integer(count)?);
+    let consumer = others.first();
     let ids = Id::parse_start(start)?..=Id::parse_end(end)?;
-    let ((mut stream, group), mut replies) = (open_group(context, words)?, Vec::new());
+    let (mut stream, group) = open_group(context, words)?;
+    let mut replies = Vec::new();
     for rank in stream.pending_ranks(context, &group, consumer, ids)? {
         if replies.len() as u64 == count {
             break;
@@ -63,7 +66,8 @@ pub(super) fn xpending(context: &mut Context<'_>, words: &[Bytes]) -> Result<Rep
         let entry = stream.pending_at(context, &group, consumer, rank)?;
         let idle_ms = entry.idle_ms(context);
         if idle_ms >= min_idle_ms {
-            let (idle, count) = (Reply::length(idle_ms), Reply::length(entry.delivery_count));
+            let idle = Reply::length(idle_ms);
+            let count = Reply::length(entry.delivery_count);
             replies.push(Reply::Array(vec![entry.id.reply(), Reply::Bulk(entry.consumer), idle, count]));
         }
     }
@@ -90,9 +94,11 @@ fn summary(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 
 pub(super) fn xclaim(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let (mut stream, mut group) = open_group(context, words)?;
-    let (mut claim, now_ms) = (Claim::parse(context, words, "XCLAIM")?, context.store.now_ms());
+    let mut claim = Claim::parse(context, words, "XCLAIM")?;
+    let now_ms = context.store.now_ms();
     let ids: Vec<_> = rest(words, 5).iter().map_while(|id| Id::parse(id).ok()).collect();
-    let (mut last_id, mut options) = (Id::MIN, rest(words, 5 + ids.len()));
+    let mut last_id = Id::MIN;
+    let mut options = rest(words, 5 + ids.len());
     // A time before 1970 or in the future is replaced, because the clock of the client may differ.
     let in_past = |ms: Option<u64>| ms.filter(|ms| *ms <= now_ms).unwrap_or(now_ms);
     while let [option, others @ ..] = options {
@@ -130,7 +136,8 @@ pub(super) fn xclaim(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply
 pub(super) fn xautoclaim(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let mut claim = Claim::parse(context, words, "XAUTOCLAIM")?;
     let start = Id::parse_start(word(words, 5))?;
-    let (mut count, mut options) = (DEFAULT_AUTOCLAIM_COUNT, rest(words, 6));
+    let mut count = DEFAULT_AUTOCLAIM_COUNT;
+    let mut options = rest(words, 6);
     while let [option, others @ ..] = options {
         options = match others {
             [number, others @ ..] if is(option, "COUNT") => {
@@ -149,7 +156,9 @@ pub(super) fn xautoclaim(context: &mut Context<'_>, words: &[Bytes]) -> Result<R
 
     let (mut stream, group) = open_group(context, words)?;
     let mut ranks = stream.pending_ranks(context, &group, None, start..=Id::MAX)?;
-    let (mut attempts, mut claimed, mut deleted) = (count * AUTOCLAIM_ATTEMPTS, Vec::new(), Vec::new());
+    let mut attempts = count * AUTOCLAIM_ATTEMPTS;
+    let mut claimed = Vec::new();
+    let mut deleted = Vec::new();
     let cursor = loop {
         let Some(rank) = ranks.next() else { break Id::MIN };
         // Each removed entry has lowered the ranks of the later ones.
@@ -200,7 +209,8 @@ impl<'w> Claim<'w> {
         };
         let delivery_count =
             self.delivery_count.unwrap_or(deliveries.saturating_add((!self.replies_only_ids).into()));
-        let (consumer, delivered_at_ms) = (self.consumer.clone(), self.delivered_at_ms);
+        let consumer = self.consumer.clone();
+        let delivered_at_ms = self.delivered_at_ms;
         stream.set_pending(
             context,
             group,
@@ -217,7 +227,8 @@ impl<'w> Claim<'w> {
 
 /// Opens the stream and the group that the second and the third word name.
 fn open_group(context: &mut Context<'_>, words: &[Bytes]) -> Result<(Stream, Group)> {
-    let (key, name) = (word(words, 1), word(words, 2));
+    let key = word(words, 1);
+    let name = word(words, 2);
     let mut stream = Stream::open(context, key)?;
     let missing = || {
         Error::with_code(format!("NOGROUP No such key '{}' or consumer group '{}'", text(key), text(name)))

@@ -34,7 +34,8 @@ pub(super) fn xreadgroup_timeout(words: &[Bytes]) -> Result<Option<Duration>> {
 
 pub(super) fn xread(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let Arguments { count, timeout, keys, ids, .. } = Arguments::parse(words, false)?;
-    let (mut replies, mut resolved_ids) = (Vec::new(), Vec::new());
+    let mut replies = Vec::new();
+    let mut resolved_ids = Vec::new();
     for (key, id) in keys.iter().zip(ids) {
         let collection = Collection::open_awaited(context, key, Kind::Stream)?;
         let mut stream = Stream::of_collection(context, key, collection)?;
@@ -103,7 +104,8 @@ fn open_for_group(
 ) -> Result<(Stream, Group, Option<Id>)> {
     let mut stream = Stream::open(context, key)?;
     let Some(group) = stream.group(context, name)? else {
-        let (key, name) = (text(key), text(name));
+        let key = text(key);
+        let name = text(name);
         return Err(Error::with_code(format!(
             "NOGROUP No such key '{key}' or consumer group '{name}' in XREADGROUP with GROUP option"
         )));
@@ -127,7 +129,8 @@ fn deliver_new(
     consumer: &Bytes,
     arguments: &Arguments<'_>,
 ) -> Result<Vec<Reply>> {
-    let (delivered_at_ms, mut replies) = (context.store.now_ms(), Vec::new());
+    let delivered_at_ms = context.store.now_ms();
+    let mut replies = Vec::new();
     for (id, fields) in entries_after(context, stream, group.last_delivered_id, arguments.count)? {
         stream.advance(context, group, id)?;
         if !arguments.skips_pending {
@@ -185,7 +188,8 @@ impl<'w> Arguments<'w> {
                 "The {option} option is only supported by XREADGROUP. You called XREAD instead."
             ))
         };
-        let (mut arguments, mut options) = (Self { count: u64::MAX, ..Self::default() }, rest(words, 1));
+        let mut arguments = Self { count: u64::MAX, ..Self::default() };
+        let mut options = rest(words, 1);
         let streams = loop {
             options = match options {
                 [name, streams @ ..] if is(name, "STREAMS") && !streams.is_empty() => break streams,

@@ -128,7 +128,8 @@ impl Stream {
 
     /// Saves the stream if it has changed, with these keyspace events.
     pub fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
-        let (last_id, max_deleted_id) = (self.last_id.0.to_be_bytes(), self.max_deleted_id.0.to_be_bytes());
+        let last_id = self.last_id.0.to_be_bytes();
+        let max_deleted_id = self.max_deleted_id.0.to_be_bytes();
         let metadata = [&last_id[..], &max_deleted_id, &self.entries_added.to_be_bytes()].concat();
         if !self.is_changed && (!self.exists() || metadata == self.collection.metadata) {
             return Ok(());
@@ -156,7 +157,8 @@ pub(super) fn ranks_of(
 
 /// The reply for an entry with these encoded fields.
 pub(super) fn entry_reply(context: &mut Context<'_>, id: Id, fields: &Bytes) -> Result<Reply> {
-    let (mut rest, mut replies) = (fields.clone(), Vec::new());
+    let mut rest = fields.clone();
+    let mut replies = Vec::new();
     while let Some(field) = take_block(&mut rest) {
         context.hold(0)?;
         replies.push(Reply::Bulk(field));

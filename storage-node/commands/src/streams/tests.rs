@@ -8,8 +8,8 @@ fn with_entries(count: u128) -> MemoryStore {
     let mut store = MemoryStore::default();
     store.now_ms += 1_000;
     check(&mut store, "XGROUP CREATE s g $ MKSTREAM -> OK");
-    let (context, fields) =
-        (&mut Context::new(&mut store, MemoryStore::environment(None), 0), words_of("f v"));
+    let context = &mut Context::new(&mut store, MemoryStore::environment(None), 0);
+    let fields = words_of("f v");
     let mut stream = Stream::open(context, &"s".into()).unwrap();
     (1..=count).for_each(|ms| stream.append(context, Id(ms << 64), &fields).unwrap());
     stream.save_as("", context).unwrap();

@@ -32,13 +32,15 @@ pub(crate) fn export_element(tree: u8, mut key: Bytes, mut value: Bytes) -> Opti
             vec![Bytes::from("group"), key, group.last_delivered_id.to_string().into(), read]
         }
         group::CONSUMERS => {
-            let (group, seen_at_ms) = (group::take_name(&mut key)?, value.try_get_u64().ok()?);
+            let group = group::take_name(&mut key)?;
+            let seen_at_ms = value.try_get_u64().ok()?;
             vec![Bytes::from("consumer"), group, key, decimal(seen_at_ms)]
         }
         group::PENDING => {
             let entry = PendingEntry::decode(Id::of_key(&key), value)?;
             let group = group::take_name(&mut key)?;
-            let (time, count) = (decimal(entry.delivered_at_ms), decimal(entry.delivery_count));
+            let time = decimal(entry.delivered_at_ms);
+            let count = decimal(entry.delivery_count);
             vec![Bytes::from("pending"), group, entry.id.to_string().into(), entry.consumer, time, count]
         }
         _ => {
@@ -99,8 +101,9 @@ fn import_element(context: &mut Context<'_>, stream: &mut Stream, element: &[Byt
             None => Ok(()),
         },
         (b"pending", [group, id, consumer, time, count]) => {
-            let (id, delivered_at_ms, delivery_count) =
-                (Id::parse(id)?, non_negative(time)?, non_negative(count)?);
+            let id = Id::parse(id)?;
+            let delivered_at_ms = non_negative(time)?;
+            let delivery_count = non_negative(count)?;
             let Some(group) = stream.group(context, group)? else { return Ok(()) };
             if !stream.has_consumer(context, &group, consumer)? {
                 stream.set_consumer(context, &group, consumer, delivered_at_ms)?;

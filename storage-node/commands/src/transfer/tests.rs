@@ -107,7 +107,8 @@ fn run(store: &mut MemoryStore, words: &[Bytes]) -> Reply {
 fn copy(store: &mut MemoryStore, from: &'static str, to: &'static str) -> u64 {
     let array = |reply| if let Reply::Array(all) = reply { all } else { panic!("{reply:?}") };
     let bulk = |reply| if let Reply::Bulk(bytes) = reply { bytes } else { panic!("{reply:?}") };
-    let (mut cursor, mut part) = (Bytes::new(), 0);
+    let mut cursor = Bytes::new();
+    let mut part = 0;
     loop {
         let reply = array(run(store, &["EXPORTPART".into(), from.into(), cursor]));
         let [kind, _, next, elements, _] = <[Reply; 5]>::try_from(reply).unwrap();

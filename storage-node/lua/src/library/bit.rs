@@ -38,7 +38,8 @@ fn shift(call: &Call<'_>, shift: fn(i32, u32) -> i32) -> Result<MultiValue> {
 
 /// A negative number of digits selects upper case.
 fn to_hex(call: &Call<'_>) -> Result<MultiValue> {
-    let (value, digits) = (bits(call, 0)?, if call.arguments.len() > 1 { bits(call, 1)? } else { 8 });
+    let value = bits(call, 0)?;
+    let digits = if call.arguments.len() > 1 { bits(call, 1)? } else { 8 };
     let mut text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
     call.result(text.split_off(8_usize.saturating_sub(digits.unsigned_abs() as usize)))
 }

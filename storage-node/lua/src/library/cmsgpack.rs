@@ -45,7 +45,8 @@ fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<(i64, MultiValue)>
     let rest = bytes.get(offset as usize..).ok_or_else(|| {
         Error::runtime(format!("Start offset {offset} greater than input length {}.", bytes.len()))
     })?;
-    let (mut decoder, mut values) = (Decoder { call, rest }, MultiValue::new());
+    let mut decoder = Decoder { call, rest };
+    let mut values = MultiValue::new();
     while !decoder.rest.is_empty() && values.len() < limit as usize {
         if values.len() == MAX_RESULTS {
             return Err(Error::runtime(

@@ -38,7 +38,9 @@ enum Kind {
 
 fn pack(call: &Call<'_>) -> Result<MultiValue> {
     let text = call.string(0)?;
-    let (mut format, mut bytes, mut argument) = (Format::new(call, &text), Vec::new(), 0);
+    let mut format = Format::new(call, &text);
+    let mut bytes = Vec::new();
+    let mut argument = 0;
     while let Some(Field { kind, size, padding }) = format.next_field(bytes.len())? {
         bytes.resize(bytes.len() + padding, 0);
         argument += usize::from(kind != Kind::Padding);
@@ -69,11 +71,13 @@ fn pack(call: &Call<'_>) -> Result<MultiValue> {
 
 /// Returns the values, and the position after them.
 fn unpack(call: &Call<'_>) -> Result<MultiValue> {
-    let (text, bytes) = (call.string(0)?, call.string(1)?);
+    let text = call.string(0)?;
+    let bytes = call.string(1)?;
     let offset = usize::try_from(call.integer_or(2, 1)?.saturating_sub(1));
     let mut offset = offset.map_err(|_| call.bad_argument(2, "offset must be 1 or greater"))?;
     let too_short = || call.bad_argument(1, "data string too short");
-    let (mut format, mut values) = (Format::new(call, &text), MultiValue::new());
+    let mut format = Format::new(call, &text);
+    let mut values = MultiValue::new();
     while let Some(Field { kind, mut size, padding }) = format.next_field(offset)? {
         if values.len() == MAX_RESULTS {
             return Err(Error::runtime("stack overflow (too many results)"));
@@ -113,7 +117,8 @@ fn unpack(call: &Call<'_>) -> Result<MultiValue> {
 
 fn size(call: &Call<'_>) -> Result<MultiValue> {
     let text = call.string(0)?;
-    let (mut format, mut total) = (Format::new(call, &text), 0);
+    let mut format = Format::new(call, &text);
+    let mut total = 0;
     while let Some(field) = format.next_field(total)? {
         if field.size == 0 {
             let option = if field.kind == Kind::Terminated { "s" } else { "c0" };

@@ -47,7 +47,8 @@ fn scripts_are_cached_until_a_flush() {
 #[test]
 fn a_full_cache_keeps_the_scripts_that_are_used() {
     let engine = Server::new().engine;
-    let (used, unused) = (engine.load("", b"return 1").unwrap(), engine.load("", b"return 2").unwrap());
+    let used = engine.load("", b"return 1").unwrap();
+    let unused = engine.load("", b"return 2").unwrap();
     let padding = "x".repeat(200_000);
     for number in 0..100 {
         engine.load("", format!("return '{padding}', {number}").as_bytes()).unwrap();
@@ -69,7 +70,8 @@ fn read_only_scripts_cannot_write() {
 #[test]
 fn rights_apply_to_every_key() {
     let mut server = Server::new();
-    let (readable, writable) = (["r".into(), "both".into()], ["w".into(), "both".into()]);
+    let readable = ["r".into(), "both".into()];
+    let writable = ["w".into(), "both".into()];
     let environment =
         Environment { readable: &readable, writable: &writable, ..MemoryStore::environment(None) };
     for (command, is_allowed) in [
@@ -91,7 +93,8 @@ fn rights_apply_to_every_key() {
 
 #[test]
 fn without_space_a_script_adds_no_data_even_after_a_delete() {
-    let (mut server, full) = (Server::new(), Reply::Error("OOM full".into()));
+    let mut server = Server::new();
+    let full = Reply::Error("OOM full".into());
     let environment = Environment { no_space: Some(&full), ..MemoryStore::environment(None) };
     let mut after = |first: &str| {
         let script = format!("redis.call('{first}', 'a') return redis.pcall('set', 'b', 1)");
@@ -102,7 +105,8 @@ fn without_space_a_script_adds_no_data_even_after_a_delete() {
 
 #[test]
 fn a_script_neither_blocks_nor_affects_later_commands() {
-    let (mut server, full) = (Server::new(), Reply::Error("OOM full".into()));
+    let mut server = Server::new();
+    let full = Reply::Error("OOM full".into());
     let environment = Environment { no_space: Some(&full), ..MemoryStore::environment(Some(&server.engine)) };
     let mut context = commands::Context::new(&mut server.store, environment, 0);
     context.may_block = true;

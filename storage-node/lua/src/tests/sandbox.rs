@@ -224,7 +224,8 @@ fn a_script_cannot_catch_what_ends_its_transaction() {
     let engine = Server::new().engine;
     for error in [Error::Interrupted, Error::over_limit("too much")] {
         for script in with_catches("pcall(redis.pcall, 'get', 'a') redis.pcall('get', 'b')") {
-            let (source, mut calls) = (Bytes::from(script), 0);
+            let source = Bytes::from(script);
+            let mut calls = 0;
             let invocation = Invocation {
                 memory_bytes: None,
                 script: Script::Source(&source),

@@ -40,7 +40,8 @@ struct MapPoller {
 impl MapPoller {
     /// Waits for the next poll.
     async fn next(&self, member: &Member) -> Arc<MapResponse> {
-        let (previous, now) = (self.last.lock().0, clock::now());
+        let previous = self.last.lock().0;
+        let now = clock::now();
         // Without a watch, the polls have stopped.
         let start = if previous + LEADER_POLL_INTERVAL > now { previous } else { now };
         tokio::time::sleep_until(start + LEADER_POLL_INTERVAL).await;
@@ -82,13 +83,17 @@ impl AdminService {
             return Ok(Response::new(first.boxed()));
         }
         let stop = member.client_stream_end();
-        let (access, caller) = (Arc::clone(&self.node.access), context.caller);
+        let access = Arc::clone(&self.node.access);
+        let caller = context.caller;
         let poller = Arc::clone(&self.poller);
         let changes = stream::unfold(Some(Arc::new(current)), move |previous| {
-            let (member, access, caller) = (Arc::clone(&member), Arc::clone(&access), caller.clone());
+            let member = Arc::clone(&member);
+            let access = Arc::clone(&access);
+            let caller = caller.clone();
             let poller = Arc::clone(&poller);
             async move {
-                let (mut previous, last_sent) = (previous?, clock::now());
+                let mut previous = previous?;
+                let last_sent = clock::now();
                 loop {
                     let current = poller.next(&member).await;
                     // The user may have been dropped meanwhile.

@@ -201,7 +201,8 @@ pub fn limit_connections(
                 let (stream, client) = ClientConnection::accept(Protocol::Grpc, stream, &tls);
                 let memory = ConnectionMemory::new(connections.admit(client)?);
                 let connection = GrpcConnection::new(memory);
-                let (all, tables) = (Arc::clone(&connections), connection.memory.empty_reservation());
+                let all = Arc::clone(&connections);
+                let tables = connection.memory.empty_reservation();
                 let frames = Frames { missing: PREFACE_BYTES, header: Vec::new() };
                 Some(AdmittedStream {
                     stream,
@@ -350,8 +351,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_over_the_limit_is_closed() {
-        let (connections, listener) =
-            (Connections::new(1, 0), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let connections = Connections::new(1, 0);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut incoming =
             limit_connections(Box::new(listener), Arc::clone(&connections), tls_without_certificates());

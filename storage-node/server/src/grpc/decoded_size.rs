@@ -114,7 +114,9 @@ impl Schema {
     }
 
     fn measure(&self, of: MessageType, mut rest: &[u8], levels: usize) -> Option<usize> {
-        let (fields, levels, mut bytes) = (self.types.get(of.0)?, levels.checked_sub(1)?, 0);
+        let fields = self.types.get(of.0)?;
+        let levels = levels.checked_sub(1)?;
+        let mut bytes = 0;
         while !rest.is_empty() {
             let (number, wire_type) = decode_key(&mut rest).ok()?;
             let length = match wire_type {

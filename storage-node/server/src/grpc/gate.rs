@@ -127,7 +127,8 @@ impl Service<Request<Body>> for GatedRoutes {
         }
         let (mut parts, body) = request.into_parts();
         let body = (body, parts.extensions.remove());
-        let (connection, path) = (parts.extensions.get().unwrap_or(&gate.shared), parts.uri.path());
+        let connection = parts.extensions.get().unwrap_or(&gate.shared);
+        let path = parts.uri.path();
         let headers =
             parts.headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
         let memory = match connection.memory.reserve(CALL_BYTES + path.len() + headers.sum::<usize>()) {
@@ -180,8 +181,8 @@ impl GatedRoutes {
         };
         drop(login);
         if let Some(method) = parts.uri.path().strip_prefix(KV).filter(|_| gate.audience != Audience::Peers) {
-            let (operations, metadata) =
-                (gate.operations.with_caller(caller), MetadataMap::from_headers(parts.headers));
+            let operations = gate.operations.with_caller(caller);
+            let metadata = MetadataMap::from_headers(parts.headers);
             let requests = requests.with_turns(operations.clone(), if method == "Stream" { 2 } else { 0 });
             return KvCall { operations, metadata, memory }.serve(method, requests).await;
         }

@@ -98,7 +98,8 @@ impl KvCall {
 
     async fn command(self, requests: Requests) -> CallResult {
         let (request, _request_memory) = requests.single::<CommandRequest>().await?;
-        let (context, mut reply_memory) = (self.context(), self.memory.connection().empty_reservation());
+        let context = self.context();
+        let mut reply_memory = self.memory.connection().empty_reservation();
         let reply =
             redis_commands::run(&self.operations, &context, request, |bytes| reply_memory.grow(bytes));
         let message = encode(&CommandResponse { reply: Some(reply.await.map_err(status)?.into()) });
@@ -117,10 +118,13 @@ impl KvCall {
         requests: Requests,
     ) -> CallResult {
         let (read, request_memory) = requests.single::<R>().await?;
-        let (operations, trace) = (self.operations.clone(), self.trace());
+        let operations = self.operations.clone();
+        let trace = self.trace();
         let context = self.metadata.contains_key("grpc-timeout").then(|| self.context());
         let pages = stream::try_unfold(Some((read, request_memory)), move |next| {
-            let (operations, context, trace) = (operations.clone(), context.clone(), trace.clone());
+            let operations = operations.clone();
+            let context = context.clone();
+            let trace = trace.clone();
             async move {
                 let Some((read, memory)) = next else { return Ok(None) };
                 // Without a deadline for the whole stream, each page gets the default timeout.

@@ -309,7 +309,8 @@ where
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        let (mut results, mut bytes) = (Vec::new(), 0);
+        let mut results = Vec::new();
+        let mut bytes = 0;
         while bytes < TARGET_RESPONSE_BYTES && results.len() < MAX_IN_FLIGHT {
             this.start_received();
             this.read(context);

@@ -255,13 +255,14 @@ impl Requests {
 
     fn take_message(&mut self) -> Result<(Bytes, MemoryReservation), Status> {
         let empty = self.memory.connection().empty_reservation();
-        let (message, mut memory) =
-            (std::mem::take(&mut self.message), std::mem::replace(&mut self.memory, empty));
+        let message = std::mem::take(&mut self.message);
+        let mut memory = std::mem::replace(&mut self.memory, empty);
         let content = message.get(PREFIX_BYTES..).unwrap_or_default();
         let decoded =
             self.message_type.map_or(Ok(0), |known| known.decoded_bytes(content)).map_err(status)?;
         if let Err(error) = memory.grow(decoded) {
-            let (limit, bytes) = (memory.connection().connections().max_bytes(), message.len() + decoded);
+            let limit = memory.connection().connections().max_bytes();
+            let bytes = message.len() + decoded;
             return Err(match bytes > limit {
                 true => status(failure::over_limit(Limit::DecodedRequestBytes, limit as u64, bytes as u64)),
                 false => no_memory(error),

@@ -90,7 +90,8 @@ async fn serve_connection(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .handshake(stream);
     let mut connection = stop.run_until_cancelled(handshake).await?.ok()?;
-    let (pings, connection) = (connection.ping_pong()?, Mutex::new(connection));
+    let pings = connection.ping_pong()?;
+    let connection = Mutex::new(connection);
     let all = shared.memory.connections();
     let disconnection = all.disconnection();
     let mut stopped = pin!(stop.run_until_cancelled(disconnection));
@@ -268,7 +269,8 @@ mod tests {
 
     #[test]
     fn an_overloaded_node_limits_the_short_calls_of_a_connection() {
-        let (mut calls, overloaded) = (ShortCalls::default(), || Err(failure::overloaded()));
+        let mut calls = ShortCalls::default();
+        let overloaded = || Err(failure::overloaded());
         let [put, watch] = ["/trilith.v1.KV/Put", "/trilith.v1.KV/Watch"];
         let _watches: Vec<_> = (0..100).map(|_| calls.admit(watch, overloaded).unwrap()).collect();
         let mut puts: Vec<_> = (0..100).map_while(|_| calls.admit(put, overloaded).ok()).collect();

@@ -27,7 +27,8 @@ pub async fn begin(
     operations: &Operations,
     requests: Requests,
 ) -> Result<impl Stream<Item = Result<WatchResponse, Status>> + use<>, Status> {
-    let (member, mut requests) = (operations.member().map_err(status)?, Some(requests));
+    let member = operations.member().map_err(status)?;
+    let mut requests = Some(requests);
     let Some((WatchRequest { request: Some(WatchAction::Begin(begin)) }, memory)) =
         next_request(&mut requests).await?
     else {

@@ -89,7 +89,8 @@ pub async fn serve(
         let reservation = Arc::new(Mutex::new(memory.empty_reservation()));
         request.extensions_mut().insert(MemoryAccount { reservation });
         request.extensions_mut().insert(Arc::clone(&client));
-        let (router, is_last) = (router.clone(), leaving.is_cancelled());
+        let router = router.clone();
+        let is_last = leaving.is_cancelled();
         async move {
             let mut response = respond(router, request.map(Body::new)).await;
             if is_last {

@@ -33,7 +33,8 @@ pub fn allowed(config: &NodeConfig, host_name: Option<String>) -> AllowedHosts {
 /// operator advertises for a node: `POD.CLUSTER-nodes.NAMESPACE.svc`.
 fn service_name(advertised: &str) -> Option<String> {
     let mut labels = advertised.strip_suffix(".svc")?.rsplit('.');
-    let (namespace, nodes) = (labels.next()?, labels.next()?);
+    let namespace = labels.next()?;
+    let nodes = labels.next()?;
     Some(format!("{}.{namespace}", nodes.strip_suffix("-nodes")?))
 }
 

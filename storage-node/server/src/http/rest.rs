@@ -183,7 +183,8 @@ pub fn json<T: Serialize>(status: StatusCode, body: &T) -> ApiResult {
 
 /// Whether the client prefers the raw bytes of a value to JSON.
 pub fn prefers_bytes(headers: &HeaderMap) -> bool {
-    let (mut bytes, mut json) = (0.0_f32, 0.0_f32);
+    let mut bytes = 0.0_f32;
+    let mut json = 0.0_f32;
     let ranges = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     for range in ranges.flat_map(|value| value.split(',')) {
         let mut parts = range.split(';').map(str::trim);

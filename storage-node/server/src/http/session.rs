@@ -78,7 +78,8 @@ fn encrypt(login: &Login, secret: &str, now_ms: u64) -> Option<String> {
     let random = runtime::random_uuid().into_bytes();
     let nonce = random.first_chunk::<NONCE_LEN>()?;
     let mut encrypted = secret.as_bytes().to_vec();
-    let (key, authenticated) = (key(&login.credential)?, Aad::from(&name_and_expiry));
+    let key = key(&login.credential)?;
+    let authenticated = Aad::from(&name_and_expiry);
     key.seal_in_place_append_tag(Nonce::assume_unique_for_key(*nonce), authenticated, &mut encrypted).ok()?;
     Some(format!("{name_and_expiry}:{}", BASE64_URL.encode([&nonce[..], &encrypted].concat())))
 }
@@ -94,7 +95,8 @@ fn decrypt(session: &str, users: &BTreeMap<String, User>, now_ms: u64) -> Option
     let (nonce, encrypted) = bytes.split_first_chunk::<NONCE_LEN>()?;
     let secret = users.get(name)?.credentials.iter().find_map(|credential| {
         let mut encrypted = encrypted.to_vec();
-        let (nonce, authenticated) = (Nonce::assume_unique_for_key(*nonce), Aad::from(name_and_expiry));
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let authenticated = Aad::from(name_and_expiry);
         let secret = key(credential)?.open_in_place(nonce, authenticated, &mut encrypted).ok()?;
         String::from_utf8(secret.to_vec()).ok()
     })?;
@@ -168,7 +170,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_session_authenticates_its_user() {
-        let (access, client) = (access_with_user(), ClientConnection::local(Protocol::Http));
+        let access = access_with_user();
+        let client = ClientConnection::local(Protocol::Http);
         let session = create(&login(SECRET), SECRET).unwrap();
         let caller = authenticate(&session, &client, &access).await.unwrap();
         assert_eq!(caller, Caller::User(login(SECRET).into()));

@@ -319,7 +319,8 @@ impl CommandBatch {
         let member = target.operations.member().ok();
         let routing = member
             .and_then(|member| Some((member.router.map(), member.router.find_table(target.table).ok()?)));
-        let (mut groups, mut bytes) = (BTreeMap::<Option<PartitionId>, Vec<usize>>::new(), 0);
+        let mut groups = BTreeMap::<Option<PartitionId>, Vec<usize>>::new();
+        let mut bytes = 0;
         let open = self.lines.iter().enumerate().skip(self.answered).filter(|(_, line)| line.reply.is_none());
         for (position, line) in open.take(MAX_BATCH_COMMANDS) {
             bytes += size_of_words(&line.words);

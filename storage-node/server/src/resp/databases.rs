@@ -26,7 +26,8 @@ pub fn existing(server: &RespServer) -> Vec<Table> {
 
 /// Returns when this node knows the table. Creates a missing database, if the caller may read or write it.
 pub async fn find_or_create(server: &RespServer, name: &str) -> Result<(), Failure> {
-    let (operations, member) = (&server.operations, server.operations.member()?);
+    let operations = &server.operations;
+    let member = server.operations.member()?;
     let context = operations.context(OPERATION_TIMEOUT);
     match member.router.find_table_or_refresh(&context, name).await {
         Err(failure) if TableName::is_created_on_demand(name) && failure.reason() == Reason::UnknownTable => {

@@ -264,7 +264,8 @@ mod tests {
             theirs.read_exact(&mut replies).await.unwrap();
             replies
         };
-        let (mut replies, mut input) = (BytesMut::from(&vec![b'r'; SENT_BYTES][..]), BytesMut::new());
+        let mut replies = BytesMut::from(&vec![b'r'; SENT_BYTES][..]);
+        let mut input = BytesMut::new();
         let target = ReplyTarget {
             stream: &mut stream,
             reservation: &mut reservation,

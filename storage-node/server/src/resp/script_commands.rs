@@ -19,7 +19,9 @@ const MAX_PARALLEL_LOOKUPS: usize = 32;
 pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     let operations = &server.operations;
     let member = operations.member()?;
-    let (scripts, subcommand, arguments) = (member.router.scripts(), word(words, 1), rest(words, 2));
+    let scripts = member.router.scripts();
+    let subcommand = word(words, 1);
+    let arguments = rest(words, 2);
     operations.admit(Action::UseTable(table))?;
     let user = operations.caller().user_name();
     if is(subcommand, "LOAD") {

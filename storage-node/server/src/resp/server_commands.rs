@@ -105,7 +105,8 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Com
         if !rest.is_empty() {
             return Err(Error::syntax().into());
         }
-        let (mut chosen, mut skip_own) = (all, true);
+        let mut chosen = all;
+        let mut skip_own = true;
         for [option, value] in options {
             match () {
                 () if is(option, "ID") => {
@@ -160,7 +161,8 @@ pub fn help(spec: &Spec, words: &[Bytes]) -> Option<Reply> {
 
 /// COMMAND and its subcommands. Without DOCS, redis-cli uses its own help.
 pub fn command(words: &[Bytes]) -> Result<Reply, CommandError> {
-    let (subcommand, arguments) = (word(words, 1), words.get(2..).unwrap_or_default());
+    let subcommand = word(words, 1);
+    let arguments = words.get(2..).unwrap_or_default();
     let find = |name| command_table::find(name).map(CommandEntry::spec);
     let all = command_table::all().into_iter();
     match () {

@@ -338,7 +338,8 @@ impl Session {
                 _ => return Err(CommandError::new("Protocol version is not an integer or out of range")),
             };
         }
-        let (mut name, mut credentials) = (None, None);
+        let mut name = None;
+        let mut credentials = None;
         while let Some(option) = options.next() {
             if is(option, "SETNAME") {
                 name = Some(server_commands::client_name(options.next().ok_or_else(Error::syntax)?)?);

@@ -173,7 +173,8 @@ impl ActiveSubscriptions {
     }
 
     fn is_permitted(&self, caller: &Caller) -> bool {
-        let (policy, table) = (Arc::clone(&self.policy.borrow()), self.subscriber.table());
+        let policy = Arc::clone(&self.policy.borrow());
+        let table = self.subscriber.table();
         let may_read_all = |kind: SubscriptionKind| {
             let mut names = self.subscriber.names(kind).iter();
             names.all(|name| !needs_read_right(kind, name) || policy.may_read(caller, table, name))
@@ -200,7 +201,8 @@ pub fn needs_read_right(kind: SubscriptionKind, name: &Bytes) -> bool {
 
 /// A message in the form that is sent.
 fn message_reply(message: Message) -> Reply {
-    let (channel, payload) = (Reply::Bulk(message.channel), Reply::Bulk(message.payload));
+    let channel = Reply::Bulk(message.channel);
+    let payload = Reply::Bulk(message.payload);
     Reply::Push(match message.kind {
         SubscriptionKind::Channel => vec![Reply::bulk("message"), channel, payload],
         SubscriptionKind::Pattern => {

@@ -43,7 +43,9 @@ pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
     let bad_cursor = || Reply::err("invalid cursor");
     let cursor: u64 =
         std::str::from_utf8(word(words, 1)).ok().and_then(|text| text.parse().ok()).ok_or_else(bad_cursor)?;
-    let (mut pattern, mut count, mut kind) = (None, 10, None);
+    let mut pattern = None;
+    let mut count = 10;
+    let mut kind = None;
     let mut options = words.iter().skip(2);
     while let Some(option) = options.next() {
         let value = options.next().ok_or_else(Error::syntax)?;
@@ -165,7 +167,8 @@ pub async fn keys(
     let member = server.operations.member()?;
     let prefix = scanned_prefix(server, &pattern);
     let mut scan = KeyScan::begin(&member.router, &context, table, prefix.clone()).await?;
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     let mut memory = memory.empty_reservation();
     loop {
         // Each page counts for a rate limit. A command that began again might never reach its end.

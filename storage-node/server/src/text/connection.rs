@@ -346,7 +346,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
             if self.output.shutdown().await.is_err() {
                 return;
             }
-            let (mut piece, mut read) = (vec![0; SMALL_READ_BYTES], 0);
+            let mut piece = vec![0; SMALL_READ_BYTES];
+            let mut read = 0;
             while let Ok(count) = self.input.read(&mut piece).await {
                 read += count;
                 if count == 0 || read > MAX_LINGER_BYTES {

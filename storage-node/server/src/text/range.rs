@@ -23,7 +23,8 @@ pub async fn range<S: Store>(
     reservation: &mut MemoryReservation,
 ) -> Result<Vec<u8>, Failure> {
     // The items are encoded only if all of them fit, because lines can be four times as long.
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     let mut request = ScanRequest { start: first, end, ..ScanRequest::default() };
     loop {
         let page = store.scan(request.clone()).await?;

@@ -88,7 +88,8 @@ impl Store for ClientStore {
             }
             operations.clone()
         };
-        let (access, caller) = (&operations.node().access, operations.caller());
+        let access = &operations.node().access;
+        let caller = operations.caller();
         self.connection.check_access(access, &access.policy(), caller)?;
         self.connection.record_request(access, caller)
     }

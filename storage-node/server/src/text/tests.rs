@@ -239,7 +239,8 @@ async fn pipelined_lines_take_effect_in_order() {
         (input, format!("OK\nOK|{round}\nOK\nOK\nOK|b{round}\n"))
     };
     let (input, expected): (Vec<_>, Vec<_>) = (0..200).map(lines).unzip();
-    let (mut input, mut expected) = (input.concat(), expected.concat());
+    let mut input = input.concat();
+    let mut expected = expected.concat();
     input += "DELETE|j\nRANGE|j|l\n";
     expected += "OK\nOK|1\nk|b199\n";
     assert_eq!(connect(&store, rules()).exchange(input.as_bytes()).await, expected);
@@ -352,7 +353,8 @@ async fn a_client_that_reads_no_responses_is_not_read_from() {
     // The node stops reading long before all input is sent.
     let waits = tokio::time::timeout(Duration::from_millis(500), client.stream.write_all(&input)).await;
     assert!(waits.is_err());
-    let (begun, held) = (*store.started.lock(), client.connections.reserved_bytes());
+    let begun = *store.started.lock();
+    let held = client.connections.reserved_bytes();
     assert!(begun <= 64 && held <= 40 << 20, "{begun} operations started, {held} bytes held");
     drop(client.stream);
     client.served.await.unwrap();

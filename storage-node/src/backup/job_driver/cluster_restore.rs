@@ -122,7 +122,8 @@ async fn read_definitions(
     let backup = catalog.manifest(&job.source.clone().unwrap_or_default().backup).await?;
     let increment = if job.increment > 0 { Some(catalog.increment(job.increment).await?) } else { None };
     let metadata = SavedMetadata::new(&backup, increment.as_ref());
-    let (mut inventory, mut entries) = (Inventory::read(catalog).await?, Vec::new());
+    let mut inventory = Inventory::read(catalog).await?;
+    let mut entries = Vec::new();
     for table in job.tables.iter().filter(|table| table.started_ms == 0) {
         entries.push(inventory.entry(table, &metadata).await?);
     }

@@ -169,8 +169,11 @@ impl JobDriver {
             calls.push(self.node_calls.call(*node, request, REQUEST_TIMEOUT));
         }
         let responses = join_all(calls).await;
-        let (mut bytes, mut total_bytes, mut problem) = (0, 0, String::new());
-        let (mut pending, mut has_new_files) = (Vec::new(), false);
+        let mut bytes = 0;
+        let mut total_bytes = 0;
+        let mut problem = String::new();
+        let mut pending = Vec::new();
+        let mut has_new_files = false;
         for ((node, _), response) in requests.iter().zip(responses) {
             let response = match response {
                 Ok(response) => response,
@@ -325,7 +328,8 @@ mod tests {
 
     #[tokio::test]
     async fn files_without_encryption_are_not_used_after_it_is_switched_on() {
-        let (folder, credentials) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let credentials = tempfile::tempdir().unwrap();
         let url: StoreUrl = format!("file://{}", folder.path().display()).parse().unwrap();
         let open = || {
             let store = Store::open(&url, Some(credentials.path())).unwrap();

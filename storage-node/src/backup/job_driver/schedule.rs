@@ -34,11 +34,9 @@ impl JobDriver {
     /// Starts the backup and the restore test that are due, and records whether they are overdue.
     pub(super) async fn follow_schedules(&mut self, state: &MetaState) {
         let config = self.stores.config();
-        let (store, backups, tests) = (
-            config.backup_store.as_ref(),
-            config.backup_schedule.as_ref(),
-            config.backup_test_schedule.as_ref(),
-        );
+        let store = config.backup_store.as_ref();
+        let backups = config.backup_schedule.as_ref();
+        let tests = config.backup_test_schedule.as_ref();
         let is_used = store.is_some() || backups.or(tests).is_some();
         let Some(now_ms) = is_used.then(|| self.meta.common_ms(state)).flatten() else {
             return self.meta.record_backups(BackupAge::default(), None);

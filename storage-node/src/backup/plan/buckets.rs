@@ -33,7 +33,9 @@ impl Collection {
 
     /// Adds a file, unless the backup has one of its buckets already. Returns whether it was added.
     pub fn add(&mut self, file: BackupFile) -> bool {
-        let (table, first, last) = (file.table, file.first_bucket, file.last_bucket);
+        let table = file.table;
+        let first = file.first_bucket;
+        let last = file.last_bucket;
         let is_valid = first <= last && self.tables.get(&table).is_some_and(|entry| last < entry.buckets);
         let before = self.files.range((table, 0)..=(table, last)).next_back();
         if !is_valid || before.is_some_and(|(_, other)| other.last_bucket >= first) {

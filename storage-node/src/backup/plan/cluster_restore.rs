@@ -59,7 +59,8 @@ pub fn tables<'a>(
     now_ms: u64,
 ) -> Tables<'a> {
     let can_wait = now_ms - job.started_ms < NODES_TIMEOUT_MS;
-    let (mut tables, mut is_complete) = (Tables::default(), true);
+    let mut tables = Tables::default();
+    let mut is_complete = true;
     let mut failures = Vec::from_iter(Some(job.failure.clone()).filter(|why| !why.is_empty()));
     for table in &job.tables {
         let Ok(name) = TableName::parse(&table.name).inspect_err(|error| failures.push(error.to_string()))

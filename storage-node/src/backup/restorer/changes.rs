@@ -21,7 +21,8 @@ pub(super) struct ChangeReader {
 impl ChangeReader {
     /// Reads the changes of some buckets. There may be changes of other buckets too.
     pub fn new(catalog: &Catalog, restore: &TableRestore, buckets: BucketRange) -> Self {
-        let (catalog, table) = (catalog.clone(), restore.table);
+        let catalog = catalog.clone();
+        let table = restore.table;
         let numbers = stream::iter(restore.first_increment..=restore.last_increment);
         let increments = numbers.map(move |number| open(catalog.clone(), number, table, buckets));
         Self { increments: increments.buffered(OPENED_INCREMENTS).boxed(), current: VecDeque::new() }
@@ -56,7 +57,8 @@ async fn open(
     table: u32,
     buckets: BucketRange,
 ) -> Result<Vec<BucketReader>, BackupError> {
-    let (first, last) = (u32::from(buckets.first.0), u32::from(buckets.last.0));
+    let first = u32::from(buckets.first.0);
+    let last = u32::from(buckets.last.0);
     let mut changes = Vec::new();
     for file in catalog.increment(number).await?.files {
         if file.table != table || file.first_bucket > last || file.last_bucket < first {

@@ -146,14 +146,16 @@ impl PartitionRestore {
     /// Writes a step with the position after it. The last step completes the partition. Returns whether
     /// it is complete. A restore test fails if a bucket differs from the backup.
     pub async fn write(&mut self, step: Step) -> Result<bool, RestoreError> {
-        let (mut records, restored) = (step.records, step.changes);
+        let mut records = step.records;
+        let restored = step.changes;
         let owned = self.target.owned;
         let complete = step.complete;
         let marker = keys::group_record(self.target.group, GroupRecord::Restore);
         let is_complete = self.position.is_complete() && self.changes.is_none();
         let position = self.position.encode();
         let completed = is_complete.then(|| (self.target.clone(), self.table.revision()));
-        let (engine, folder) = (Arc::clone(&self.engine), self.scratch.folder("restore")?);
+        let engine = Arc::clone(&self.engine);
+        let folder = self.scratch.folder("restore")?;
         threads::blocking(move || -> Result<(), RestoreError> {
             // The expiry entries of a bucket follow its items. They are imported too: in the memtable, they
             // would overlap the next file, and RocksDB would have to flush it first.
@@ -191,7 +193,8 @@ impl PartitionRestore {
         if self.written.after.take().is_none() {
             return Ok(());
         }
-        let (bucket, mut changes) = (self.written.bucket, Changes::default());
+        let bucket = self.written.bucket;
+        let mut changes = Changes::default();
         changes.delete_range(keys::data_of(
             self.target.owned.table,
             BucketRange { first: bucket, last: bucket },
@@ -204,7 +207,8 @@ impl PartitionRestore {
 
     /// The approximate size of everything that was restored.
     pub fn bytes(&self) -> u64 {
-        let (first, next) = (self.target.owned.buckets.first, self.position.bucket);
+        let first = self.target.owned.buckets.first;
+        let next = self.position.bucket;
         let complete = match next > first {
             true => self.table.bytes_of(BucketRange { first, last: Bucket(next.0 - 1) }),
             false => 0,
@@ -283,7 +287,8 @@ fn difference(
     bucket: Bucket,
     saved: &BackupBucket,
 ) -> StateResult<Option<String>> {
-    let (mut digest, mut bytes_left) = (BucketDigest::default(), usize::MAX);
+    let mut digest = BucketDigest::default();
+    let mut bytes_left = usize::MAX;
     BucketScan::of_bucket(owned, bucket).read(view, &mut bytes_left, |_, item| digest.add(item))?;
     Ok(digest.difference(saved))
 }

@@ -81,7 +81,8 @@ impl TableBackup {
 
     /// The approximate size of some buckets: all buckets of a file count the same.
     pub fn bytes_of(&self, buckets: BucketRange) -> u64 {
-        let (first, last) = (u32::from(buckets.first.0), u32::from(buckets.last.0));
+        let first = u32::from(buckets.first.0);
+        let last = u32::from(buckets.last.0);
         let bytes = self.table.files.iter().map(|file| {
             let common = (last.min(file.last_bucket) + 1).saturating_sub(first.max(file.first_bucket));
             fraction_of(

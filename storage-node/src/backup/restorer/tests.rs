@@ -74,7 +74,8 @@ async fn restore(host: &Host, backup: &TestBackup, map: &MapCache, mut steps: us
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_after_any_step_does_not_change_the_result() {
-    let (backup, book) = (TestBackup::write().await, Arc::default());
+    let backup = TestBackup::write().await;
+    let book = Arc::default();
     let map = map_of(&restoring(&backup));
     let host = Host::start(1, &book).await;
     assert!(restore(&host, &backup, &map, usize::MAX).await);
@@ -114,8 +115,10 @@ async fn a_crash_after_any_step_does_not_change_the_result() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_has_few_small_items() {
     let backup = TestBackup::write().await;
-    let (map, host) = (map_of(&restoring(&backup)), Host::start(1, &Arc::default()).await);
-    let (restorer, mut records) = (backup.restorer(&host), Vec::new());
+    let map = map_of(&restoring(&backup));
+    let host = Host::start(1, &Arc::default()).await;
+    let restorer = backup.restorer(&host);
+    let mut records = Vec::new();
     for group in GROUPS {
         let target = Target::of(&map, host.node.id, group).unwrap();
         let marker = host.groups.begin_restore(group, target.owned).await.unwrap().unwrap();
@@ -138,7 +141,8 @@ async fn a_damaged_file_is_named_and_its_partition_is_not_created() {
     let backup = TestBackup::write().await;
     let damaged = backup.damage();
     let host = Host::start(1, &Arc::default()).await;
-    let (restorer, map) = (backup.restorer(&host), map_of(&restoring(&backup)));
+    let restorer = backup.restorer(&host);
+    let map = map_of(&restoring(&backup));
     let (_maps, receiver) = watch::channel(Arc::clone(&map));
     let task = tokio::spawn(Arc::clone(&restorer).run(receiver));
     eventually("the damaged file is reported", || {
@@ -158,7 +162,8 @@ async fn a_damaged_file_is_named_and_its_partition_is_not_created() {
 /// Deletes an item of a bucket while the rest of the bucket is restored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_test_finds_a_missing_item() {
-    let (backup, book) = (TestBackup::write().await.for_test(), Arc::default());
+    let backup = TestBackup::write().await.for_test();
+    let book = Arc::default();
     let map = map_of(&restoring(&backup));
     let host = Host::start(1, &book).await;
     assert!(restore(&host, &backup, &map, usize::MAX).await, "the backup is intact");
@@ -167,7 +172,8 @@ async fn a_restore_test_finds_a_missing_item() {
     let host = Host::start(1, &book).await;
     let restorer = backup.restorer(&host);
     let is_large = |key: &Bytes| keys::is_item(key) && keys::user_key(key).starts_with(b"{large}");
-    let (mut is_deleted, mut problems) = (false, Vec::new());
+    let mut is_deleted = false;
+    let mut problems = Vec::new();
     for group in GROUPS {
         let target = Target::of(&map, host.node.id, group).unwrap();
         let marker = host.groups.begin_restore(group, target.owned).await.unwrap().unwrap();
@@ -198,7 +204,8 @@ async fn a_restore_test_finds_a_missing_item() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancelled_restore_is_erased() {
-    let (backup, book) = (TestBackup::write().await, Arc::default());
+    let backup = TestBackup::write().await;
+    let book = Arc::default();
     let mut state = restoring(&backup);
     let before = map_of(&state);
     apply(&mut state, Command::DropTable(DropTable { name: "restored".to_owned() }));

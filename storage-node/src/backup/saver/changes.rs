@@ -65,7 +65,8 @@ impl Saver {
         let first = next.take();
         let earlier = partitions.partition_point(|partition| Some(start_of(partition)) < first);
         partitions.rotate_left(earlier);
-        let (saved, mut response) = (Arc::<[SavedHistory]>::from(saved), SaveChangesResponse::default());
+        let saved = Arc::<[SavedHistory]>::from(saved);
+        let mut response = SaveChangesResponse::default();
         let is_same_file = |one: &PinnedPartition, other: &PinnedPartition| {
             one.table == other.table && one.buckets.first < other.buckets.first
         };
@@ -99,7 +100,8 @@ impl Saver {
     fn record_saved(&self, saved: &[SavedHistory]) {
         for group in self.groups.all() {
             let Some(Descriptor { table, buckets, .. }) = group.applied().descriptor() else { continue };
-            let (first, last) = (u32::from(buckets.first.0), u32::from(buckets.last.0));
+            let first = u32::from(buckets.first.0);
+            let last = u32::from(buckets.last.0);
             let is_owned = |run: &&SavedHistory| {
                 run.table == table.0 && run.first_bucket <= last && first <= run.last_bucket
             };
@@ -144,7 +146,8 @@ async fn save_table(
             next.get_or_insert(start_of(partition));
             break;
         }
-        let (pinned, saved) = (partition.clone(), Arc::clone(saved));
+        let pinned = partition.clone();
+        let saved = Arc::clone(saved);
         let unsaved = threads::blocking(move || {
             let PinnedPartition { group, table, buckets, clock_ms, state, .. } = pinned;
             UnsavedChanges::new(&*state, group, table, buckets, clock_ms, &saved)
@@ -162,7 +165,8 @@ async fn save_table(
                 }
                 unsaved.end_after_entry();
             }
-            let (state, bucket) = (Arc::clone(&partition.state), partition.buckets.first.0);
+            let state = Arc::clone(&partition.state);
+            let bucket = partition.buckets.first.0;
             let step = threads::blocking(move || {
                 let page = unsaved.next_page(&*state, page_bytes);
                 let has_more = page.map(|page| {

@@ -48,7 +48,8 @@ impl NodeBackup {
         &self,
         partition: &PinnedPartition,
     ) -> Result<Option<BackupFile>, SaveError> {
-        let (table, buckets) = (partition.table, partition.buckets);
+        let table = partition.table;
+        let buckets = partition.buckets;
         let catalog = self.open()?;
         // Two nodes may save the same buckets at different moments. Neither may overwrite the other's
         // file, which the backup may already refer to.
@@ -71,7 +72,8 @@ impl NodeBackup {
             encoder: DataFileEncoder::new(catalog.store(), entry),
         };
         let mut upload = catalog.store().upload(&path);
-        let (mut has_more, mut written) = (true, 0);
+        let mut has_more = true;
+        let mut written = 0;
         while has_more {
             if !self.progress.lock().record_written(table, buckets, &partition.moment, written) {
                 return Ok(None);

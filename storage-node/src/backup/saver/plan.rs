@@ -27,7 +27,8 @@ pub(super) fn plan(
     let kept_run = |bucket: Bucket| kept.iter().find(|run| run.contains(bucket));
     let mut files: Vec<(BucketRange, u64)> = Vec::new();
     for bucket in buckets.iter() {
-        let (run, bytes) = (kept_run(bucket), bytes_of(bucket));
+        let run = kept_run(bucket);
+        let bytes = bytes_of(bucket);
         match files.last_mut() {
             Some((file, size))
                 if run == kept_run(file.first)

@@ -68,7 +68,8 @@ impl TestNode {
             partitions: vec![NodeList { nodes: vec![node] }; 2],
             ..CreateTable::default()
         };
-        let (mut meta, mut map) = (MetaState::default(), MapCache::default());
+        let mut meta = MetaState::default();
+        let mut map = MapCache::default();
         for command in [Command::InitCluster(init), Command::CreateTable(table)] {
             meta.apply(MetaCommand { command: Some(command) }).unwrap();
         }
@@ -123,7 +124,8 @@ impl TestNode {
 
     /// Repeats a request until nothing is pending. Returns the files, and the problems in between.
     async fn save(&self, request: &SaveBucketsRequest) -> (Vec<BackupFile>, BTreeSet<String>) {
-        let (deadline, mut problems) = (clock::now() + DEADLINE, BTreeSet::new());
+        let deadline = clock::now() + DEADLINE;
+        let mut problems = BTreeSet::new();
         loop {
             let mut response = self.saver.save_buckets(request.clone()).await.unwrap();
             if response.pending.is_empty() {
@@ -153,7 +155,8 @@ impl TestNode {
 
     /// The items in some files. None is there twice.
     async fn items(&self, files: &[BackupFile]) -> BTreeMap<String, String> {
-        let (catalog, mut items) = (self.catalog(), BTreeMap::new());
+        let catalog = self.catalog();
+        let mut items = BTreeMap::new();
         for file in files {
             let reader = DataFileReader::open(catalog.store(), file).await.unwrap();
             for bucket in reader.buckets() {

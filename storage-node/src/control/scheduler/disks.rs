@@ -23,7 +23,8 @@ impl Scheduler {
         }
         // A new metadata leader may not know yet that a second node reports errors.
         let mut serving = state.serving_nodes();
-        let (alive, gone) = (view.alive(), view.silent_for(state, ALIVE_TIMEOUT));
+        let alive = view.alive();
+        let gone = view.silent_for(state, ALIVE_TIMEOUT);
         if !serving.all(|node| alive.contains(&node) || gone.contains(&node)) {
             return;
         }

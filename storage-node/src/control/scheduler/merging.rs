@@ -112,7 +112,8 @@ impl Scheduler {
     async fn advance_merge(&self, merge: &Merge<'_>) -> bool {
         let mut stage = merge.stage;
         while let Some((to, since)) = self.next_stage(merge, stage).await {
-            let (upper, lower) = (merge.upper.id, merge.lower.id);
+            let upper = merge.upper.id;
+            let lower = merge.lower.id;
             tracing::info!(partition = %upper, into = %lower, stage = to.as_str_name(), "advancing a merge");
             let epoch = merge.state.next_epoch(upper).0;
             let advance =
@@ -197,7 +198,8 @@ impl Scheduler {
 
     /// Lets the lower partition absorb the upper one. Returns the index of the log entry.
     async fn absorb(&self, merge: &Merge<'_>) -> Option<u64> {
-        let (lower, upper) = (merge.lower, merge.upper);
+        let lower = merge.lower;
+        let upper = merge.upper;
         let absorb = Absorb {
             source: upper.id.0,
             first_bucket: upper.buckets.first.0.into(),

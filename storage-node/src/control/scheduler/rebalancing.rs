@@ -98,8 +98,10 @@ mod tests {
 
     #[test]
     fn moves_wait_for_the_cluster_to_settle_and_after_each_failure() {
-        let (mut state, start) = (RebalancingState::default(), clock::now());
-        let (balanced, unbalanced) = (Plan::default(), Plan { is_waiting: true, ..Plan::default() });
+        let mut state = RebalancingState::default();
+        let start = clock::now();
+        let balanced = Plan::default();
+        let unbalanced = Plan { is_waiting: true, ..Plan::default() };
         let mut may_move = |plan, failure: Option<u64>, seconds| {
             state.may_move(plan, failure.map(MoveId), start + Duration::from_secs(seconds))
         };

@@ -57,8 +57,10 @@ impl Member {
             restorer: Arc::clone(&self.restorer),
         };
         tasks.spawn("reporter", reporter.run());
-        let (this, meta_client) = (|| Arc::clone(self), || Arc::clone(&self.meta_client));
-        let (meta, groups) = (Arc::clone(&self.meta), Arc::clone(&self.groups));
+        let this = || Arc::clone(self);
+        let meta_client = || Arc::clone(&self.meta_client);
+        let meta = Arc::clone(&self.meta);
+        let groups = Arc::clone(&self.groups);
         tasks.spawn(
             "scheduler",
             Scheduler::new(
@@ -78,7 +80,8 @@ impl Member {
         tasks.spawn("events", this().record_events(node.config.name.clone()));
         tasks.spawn("last run", this().store_last_run(Arc::clone(&node.folder)));
         tasks.spawn("metrics", this().record_metrics(Arc::clone(node)));
-        let (map, throttle) = (self.router.watch_map(), Arc::clone(&self.throttle));
+        let map = self.router.watch_map();
+        let throttle = Arc::clone(&self.throttle);
         tasks.spawn("settings", settings::apply_changes(Arc::clone(node), map, throttle));
     }
 
@@ -104,8 +107,10 @@ impl Member {
     }
 
     pub(super) fn start_maintenance(&self, node: &Arc<Node>) {
-        let (tasks, disk) = (&self.tasks, || Arc::clone(&node.disk));
-        let (groups, router) = (|| Arc::clone(&self.groups), || Arc::clone(&self.router));
+        let tasks = &self.tasks;
+        let disk = || Arc::clone(&node.disk);
+        let groups = || Arc::clone(&self.groups);
+        let router = || Arc::clone(&self.router);
         tasks.spawn("restorer", Arc::clone(&self.restorer).run(self.router.watch_map()));
         tasks.spawn("abandoned backups", Arc::clone(&self.saver).release_abandoned());
         tasks.spawn("expiry", maintenance::expire(groups()));
@@ -114,8 +119,8 @@ impl Member {
         tasks.spawn("index builds and item moves", rewrites::run(router()));
         tasks.spawn("sessions", maintenance::trim_sessions(groups(), MemoryBudget::from(&*node.config)));
         tasks.spawn("read snapshots", maintenance::release_expired_snapshots(router()));
-        let (log, buffer_bytes) =
-            (Arc::clone(&self.log), node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes));
+        let log = Arc::clone(&self.log);
+        let buffer_bytes = node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes);
         tasks.spawn(
             "quotas",
             maintenance::compact_for_quotas(router(), Arc::clone(&log), disk(), buffer_bytes),
@@ -123,9 +128,11 @@ impl Member {
         tasks.spawn("log purge", maintenance::purge_logs(groups(), log, disk(), buffer_bytes));
         tasks.spawn("compaction", maintenance::compact_deleted(Arc::clone(self.groups.engine()), disk()));
         tasks.spawn("disk usage", watch_disk(Arc::clone(node)));
-        let (history, disk) = (Arc::clone(&self.history), disk());
+        let history = Arc::clone(&self.history);
+        let disk = disk();
         tasks.spawn("metrics history", async move { history.write(|| !disk.is_nearly_full()).await });
-        let (peers, config) = (Arc::clone(&self.peers), &node.config);
+        let peers = Arc::clone(&self.peers);
+        let config = &node.config;
         tasks.spawn(
             "pings",
             liveness::ping_peers(peers, config.heartbeat_interval, config.election_timeout_max),
@@ -137,7 +144,8 @@ impl Member {
     async fn announce(self: Arc<Self>, node: Arc<Node>) {
         let mut map = self.router.watch_map();
         let mut written = Vec::new();
-        let (mut announced, mut stored_version) = (false, 0);
+        let mut announced = false;
+        let mut stored_version = 0;
         loop {
             if !announced {
                 announced = self.announce_once(&node).await;

@@ -33,7 +33,8 @@ impl ProcessorMeter {
     /// The processor time since the last call, in which the node has served these operations. A simulated node has
     /// one processor, and needs it for its operations only.
     pub fn measure(&mut self, operations: Vec<BucketOperations>) -> LoadSample {
-        let (now, speed) = (clock::now(), simulation::node_speed());
+        let now = clock::now();
+        let speed = simulation::node_speed();
         let counters = speed.is_none().then(Counters::read).flatten();
         let (at, before) = self.last.replace((now, counters)).unwrap_or((now, counters));
         let passed = now.duration_since(at);
@@ -45,8 +46,8 @@ impl ProcessorMeter {
                 (1.0, 0, used, passed.saturating_sub(used))
             }
             (None, Some((before, now))) => {
-                let (used, idle) =
-                    (now.process.saturating_sub(before.process), now.idle.saturating_sub(before.idle));
+                let used = now.process.saturating_sub(before.process);
+                let idle = now.idle.saturating_sub(before.idle);
                 (usable_processors(), machine().unwrap_or(0), used, idle)
             }
             _ => (0.0, 0, Duration::ZERO, Duration::ZERO),

@@ -91,8 +91,8 @@ async fn without_a_collector_spans_are_dropped_and_counted() {
         let line = text.lines().find(|line| line.starts_with(&format!("{name} "))).unwrap();
         line.rsplit(' ').next().unwrap().parse().unwrap()
     };
-    let (waiting, dropped) =
-        (metric("trilith_trace_spans_queued"), metric("trilith_trace_spans_dropped_total"));
+    let waiting = metric("trilith_trace_spans_queued");
+    let dropped = metric("trilith_trace_spans_dropped_total");
     assert!(waiting <= export::MAX_QUEUED_SPANS as u64, "{waiting}");
     assert!(dropped >= 1, "{dropped}");
     assert_eq!(metric("trilith_trace_spans_sent_total"), 0);

@@ -84,7 +84,8 @@ impl Group {
     /// The number of expired items that are not removed yet, if this replica is the leader.
     pub fn expired_keys(&self) -> StateResult<u64> {
         let expiring_ms = self.expiring_from_ms.load(Ordering::Acquire);
-        let (from_ms, now_ms) = (self.applied.next_due_ms().min(expiring_ms), self.leader_clock_ms());
+        let from_ms = self.applied.next_due_ms().min(expiring_ms);
+        let now_ms = self.leader_clock_ms();
         match self.applied.descriptor().filter(|_| from_ms <= now_ms && self.is_leader()) {
             Some(descriptor) => count_due(&*self.engine, &descriptor, &(from_ms..=now_ms)),
             None => Ok(0),
@@ -209,7 +210,8 @@ impl Group {
     async fn trim_history(&self, max_unsaved_bytes: u64) -> Result<(), GroupError> {
         let Some(settings) = self.applied.settings() else { return Ok(()) };
         let retention = effective_retention(&settings);
-        let (progress, now_ms) = (self.applied.progress(), self.leader_clock_ms());
+        let progress = self.applied.progress();
+        let now_ms = self.leader_clock_ms();
         let mut surplus = trim_revision(self.group, retention, &progress, now_ms, &*self.engine)?;
         if let Some(up_to) = surplus.filter(|_| has_continuous_backup(&settings)) {
             let saved = self.saved_revision.load(Ordering::Acquire);

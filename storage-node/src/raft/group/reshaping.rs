@@ -33,7 +33,8 @@ impl Group {
 
     /// Waits until this replica is frozen and the freeze is on disk.
     pub async fn await_frozen(&self, freeze: &Freeze) -> Result<(), GroupError> {
-        let (into, epoch) = (Some(PartitionId(freeze.into)), Epoch(freeze.epoch));
+        let into = Some(PartitionId(freeze.into));
+        let epoch = Epoch(freeze.epoch);
         let deadline = clock::now() + FREEZE_TIMEOUT;
         let is_so =
             || self.applied.descriptor().is_some_and(|now| now.frozen_for == into && now.epoch == epoch);

@@ -130,7 +130,9 @@ impl Group {
         if let Some(split_children) = split_children {
             machine.set_split_children(split_children);
         }
-        let (applied, flushed, started) = (machine.applied(), machine.flushed(), machine.started());
+        let applied = machine.applied();
+        let flushed = machine.flushed();
+        let started = machine.started();
         let config = config(group, timing).validate().map_err(|error| failed(error.to_string()))?;
         let applied_state = Arc::clone(&applied);
         let mut network =

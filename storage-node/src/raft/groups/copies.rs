@@ -160,7 +160,8 @@ impl Groups {
         if !self.parts.peers.disk().has_room_for_replica(source.approximate_bytes()) {
             return Err(unfit("the disk has no room for a copy"));
         }
-        let (applied, owned) = (source.meta.last_log_id, source.owned);
+        let applied = source.meta.last_log_id;
+        let owned = source.owned;
         let files = self.parts.peers.export_snapshot(Arc::new(source)).await.map_err(unfit)?;
         Ok(StateCopy { applied, owned, files: Some(files) })
     }
@@ -179,14 +180,16 @@ impl Groups {
 
     /// Makes a copy the state of a damaged replica, and starts the replica.
     pub async fn install(&self, damaged: &DamagedReplica, copy: StateCopy) -> Result<(), RepairError> {
-        let (group, StateCopy { applied, owned, files }) = (damaged.group, copy);
+        let group = damaged.group;
+        let StateCopy { applied, owned, files } = copy;
         let turn = tokio::time::timeout(TURN_TIMEOUT, CreationGuard::wait(self, group)).await;
         let _turn = turn.map_err(|_| unfit("the replica is being changed"))?;
         let stopped = self.stopped.lock().get(&group).cloned();
         let stopped = stopped
             .filter(|stopped| stopped.record.replica == damaged.replica && stopped.since == damaged.since);
         let record = stopped.ok_or_else(|| unfit("the replica was destroyed"))?.record;
-        let (engine, files) = (Arc::clone(&self.parts.engine), files.map(Arc::new));
+        let engine = Arc::clone(&self.parts.engine);
+        let files = files.map(Arc::new);
         if let Some(files) = files.clone() {
             let engine = Arc::clone(&engine);
             let covered =

@@ -112,7 +112,8 @@ impl Groups {
         let waiting = self.split_children.waiting().into_iter().map(|(_, owned)| owned);
         let others: Vec<Descriptor> =
             running.filter(|owned| owned.frozen_for.is_none()).chain(waiting).collect();
-        let (mut changes, mut marked) = (Changes::default(), Vec::new());
+        let mut changes = Changes::default();
+        let mut marked = Vec::new();
         for stopped in self.stopped_with_state() {
             let owned = self.last_descriptor(&stopped)?;
             match &owned {

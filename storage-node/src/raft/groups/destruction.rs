@@ -58,7 +58,8 @@ impl Groups {
     /// A new replica must start without state. It would take leftovers of its group for its own
     /// state, and never request the rest.
     pub(super) async fn remove_leftovers(&self, record: &ReplicaRecord) -> Result<(), GroupsError> {
-        let (group, replica) = (record.group, record.replica);
+        let group = record.group;
+        let replica = record.replica;
         if raft_state_machine::applied_in(group, &*self.parts.engine)?.is_some() {
             tracing::warn!(partition = %group, %replica, "removing the state of an earlier replica");
             self.erase_state(record).await?;
@@ -75,7 +76,8 @@ impl Groups {
     }
 
     pub(super) async fn erase_state(&self, record: &ReplicaRecord) -> Result<(), GroupsError> {
-        let (group, made) = (record.group, ReplicaOrigin::of(record)?);
+        let group = record.group;
+        let made = ReplicaOrigin::of(record)?;
         let engine = Arc::clone(&self.parts.engine);
         let others = self.owned_by_others(group)?;
         threads::blocking(move || -> Result<(), StateError> {

@@ -33,7 +33,8 @@ impl Groups {
             self.all().into_iter().filter(|group| group.is_leader() && is_selected(group)).collect::<Vec<_>>()
         };
         let before = leading();
-        let (mut fewest, mut last_progress) = (before.len(), clock::now());
+        let mut fewest = before.len();
+        let mut last_progress = clock::now();
         let mut requested: HashMap<PartitionId, Instant> = HashMap::new();
         loop {
             let left = leading();
@@ -60,7 +61,8 @@ impl Groups {
 
     /// The other nodes that do not respond.
     fn unreachable(&self) -> Vec<NodeId> {
-        let (peers, within) = (&self.parts.peers, self.parts.timing.election_timeout_max);
+        let peers = &self.parts.peers;
+        let within = self.parts.timing.election_timeout_max;
         let silent = |node: &NodeId| !peers.liveness().is_alive(*node, within);
         peers.known().iter().map(|peer| peer.node()).filter(silent).collect()
     }

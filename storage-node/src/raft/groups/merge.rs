@@ -19,7 +19,8 @@ impl Groups {
         let Some(owned) = group.applied().descriptor() else { return false };
         let Some(into) = owned.frozen_for.and_then(|into| self.get(into)) else { return false };
         // The buckets are not sufficient for this: the partition may have been split again since.
-        let (now, on_map) = (into.applied().descriptor(), map.bootstrap(into.group));
+        let now = into.applied().descriptor();
+        let on_map = map.bootstrap(into.group);
         now.zip(on_map).is_none_or(|(now, on_map)| now.epoch < on_map.epoch)
     }
 }

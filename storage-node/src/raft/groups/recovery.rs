@@ -37,7 +37,8 @@ impl Groups {
         self: &Arc<Self>,
         request: BecomeOnlyVoterRequest,
     ) -> Result<BecomeOnlyVoterResponse, Failure> {
-        let (id, replica) = (PartitionId(request.partition), request.replica);
+        let id = PartitionId(request.partition);
+        let replica = request.replica;
         let groups = Arc::clone(self);
         // A task of its own, because the caller may stop waiting at any time.
         let restart = async move { groups.restart_as_only_voter(&request).await };

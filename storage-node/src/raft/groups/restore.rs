@@ -70,7 +70,8 @@ impl Groups {
         }
         self.restores.lock().insert(group, owned);
         let marker = RestoreMarker::new(owned);
-        let (engine, others) = (Arc::clone(&self.parts.engine), self.owned_by_others(group)?);
+        let engine = Arc::clone(&self.parts.engine);
+        let others = self.owned_by_others(group)?;
         let first = marker.encode();
         threads::blocking(move || -> StateResult<()> {
             let mut changes = Changes::default();

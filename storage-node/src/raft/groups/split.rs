@@ -212,7 +212,8 @@ impl Groups {
             return Ok(());
         }
         tracing::info!(partition = %group, "erasing data of a partition that has no replica on this node: the partition map does not need it");
-        let (engine, others) = (Arc::clone(&self.parts.engine), self.owned_by_others(group)?);
+        let engine = Arc::clone(&self.parts.engine);
+        let others = self.owned_by_others(group)?;
         let descriptor = *descriptor;
         threads::blocking(move || -> StateResult<()> {
             let mut changes = Changes::default();

@@ -194,7 +194,8 @@ impl ReplicaLog {
             (Some(first), Some(last)) => first..last.index() + 1,
             _ => 0..0,
         };
-        let (start, end) = (range.start.max(held.start), range.end.min(held.end));
+        let start = range.start.max(held.start);
+        let end = range.end.min(held.end);
         let warm_from = state.cache.first_index().unwrap_or(held.end).clamp(start, end.max(start));
         let mut warm = Vec::new();
         if warm_from < end {
@@ -208,7 +209,8 @@ impl ReplicaLog {
     }
 
     async fn read_engine(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
-        let (engine, replica) = (self.engine.clone(), self.replica);
+        let engine = self.engine.clone();
+        let replica = self.replica;
         if engine.reads_block() {
             threads::blocking(move || engine.read_entries(replica, range, max_bytes)).await
         } else {

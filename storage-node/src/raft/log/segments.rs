@@ -189,7 +189,8 @@ impl SegmentReader<'_> {
         }
         let bytes = std::fs::read(&file).map_err(|source| LogError::File { path: file.clone(), source })?;
         let mut segment = Segment { number, length: bytes.len() as u64, ..Segment::default() };
-        let (mut rest, secret) = (&bytes[..], self.settled.secret);
+        let mut rest = &bytes[..];
+        let secret = self.settled.secret;
         while let Some(batch) = batch::first(rest, secret, self.next) {
             let offset = (bytes.len() - rest.len()) as u64;
             let damaged =

@@ -195,7 +195,8 @@ async fn writes_that_arrive_during_a_sync_share_the_next_one() {
     engine.hold_syncs();
     let first = start_append(&mut stores[0], entries(1, 0..1, 10)).await;
     engine.wait_until_held();
-    let (before, synced) = (log.metrics().fsyncs(), engine.syncs());
+    let before = log.metrics().fsyncs();
+    let synced = engine.syncs();
 
     let mut waiting = Vec::new();
     for store in &mut stores[1..] {

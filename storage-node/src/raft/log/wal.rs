@@ -31,7 +31,8 @@ pub fn check_and_cut(folder: &Path, cipher: Option<&Cipher>) -> Result<(), LogEr
         let failed = |source| LogError::File { path: file.clone(), source };
         let mut contents = DataFile::open(&file, cipher).map_err(failed)?;
         let Some(damage) = examine(&mut contents).map_err(failed)? else { continue };
-        let (offset, record_start) = (prefix + damage.offset, prefix + damage.record_start);
+        let offset = prefix + damage.offset;
+        let record_start = prefix + damage.record_start;
         if damage.later_record || at + 1 < count {
             return Err(LogError::Damaged { file, offset, what: damage.what });
         }

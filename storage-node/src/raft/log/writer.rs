@@ -249,7 +249,9 @@ impl Writer {
     ) -> Option<Batch> {
         let mut records = Vec::new();
         let mut waiters = Vec::new();
-        let (mut bytes, mut taken, mut needs_sync) = (0, 0, false);
+        let mut bytes = 0;
+        let mut taken = 0;
+        let mut needs_sync = false;
         for (record, done) in operations {
             bytes += record.size();
             taken += 1;

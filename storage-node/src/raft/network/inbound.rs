@@ -90,7 +90,8 @@ impl Inbound {
         forwarded: Arc<dyn ForwardHandler>,
         counters: Arc<Counters>,
     ) -> Self {
-        let (identity, settings) = (peers.shared.identity, peers.shared.settings);
+        let identity = peers.shared.identity;
+        let settings = peers.shared.settings;
         let disk = Arc::clone(peers.shared.scratch.disk());
         let admission = SnapshotAdmission::new(
             settings.max_concurrent_snapshots,

@@ -126,7 +126,8 @@ impl LeaderLease {
     /// Whether a quorum, including this leader, is still bound to it. The leader relies on at most
     /// the time for which it would be bound itself, because nodes may be configured differently.
     pub fn is_valid(&self, own_lease: Duration, term: u64, own: u64, membership: &Membership) -> bool {
-        let (now, max_duration) = (clock::now(), own_lease.mul_f64(LEASE_SAFETY_FACTOR));
+        let now = clock::now();
+        let max_duration = own_lease.mul_f64(LEASE_SAFETY_FACTOR);
         self.quorum(own, membership, |known| {
             known.term == term && known.sent + known.duration.min(max_duration) >= now
         })
@@ -200,7 +201,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_lease_is_limited_by_the_followers_and_by_the_leader() {
-        let (lease, three) = (LeaderLease::new(Box::new(|| None)), voters(&[&[1, 2, 3]]));
+        let lease = LeaderLease::new(Box::new(|| None));
+        let three = voters(&[&[1, 2, 3]]);
         let is_valid = |own_ms| lease.is_valid(Duration::from_millis(own_ms), 5, 1, &three);
         let sent = clock::now() - Duration::from_millis(1_000);
         lease.record_acknowledgement(2, 5, sent, 1_100);

@@ -342,7 +342,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_alive_while_its_responses_are_recent() {
-        let (liveness, node) = (Liveness::default(), NodeId(Uuid::from_u128(1)));
+        let liveness = Liveness::default();
+        let node = NodeId(Uuid::from_u128(1));
         assert!(!liveness.is_alive(node, SECOND));
         liveness.record_pong(node, clock::now(), Some(pong(7)));
         assert!(liveness.is_alive(node, SECOND));
@@ -358,7 +359,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_unresponsive_from_a_failed_ping_until_it_responds() {
-        let (liveness, node) = (Arc::new(Liveness::default()), NodeId(Uuid::from_u128(1)));
+        let liveness = Arc::new(Liveness::default());
+        let node = NodeId(Uuid::from_u128(1));
         assert!(!liveness.is_unresponsive(node, Duration::ZERO), "it has not been pinged yet");
         liveness.wait_until_responsive(node).await;
         liveness.record_pong(node, clock::now(), None);
@@ -396,7 +398,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_peer_gets_one_ping_at_a_time() {
-        let (liveness, node) = (Liveness::default(), NodeId(Uuid::from_u128(1)));
+        let liveness = Liveness::default();
+        let node = NodeId(Uuid::from_u128(1));
         assert!(liveness.begin_ping(node));
         assert!(!liveness.begin_ping(node));
         liveness.record_pong(node, clock::now(), None);
@@ -405,8 +408,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_disk_is_nearly_full_until_its_node_reports_otherwise() {
-        let (liveness, full, other) =
-            (Liveness::default(), NodeId(Uuid::from_u128(1)), NodeId(Uuid::from_u128(2)));
+        let liveness = Liveness::default();
+        let full = NodeId(Uuid::from_u128(1));
+        let other = NodeId(Uuid::from_u128(2));
         let find_full = || liveness.nearly_full(|| vec![other, full]);
         let respond = |node, disk_nearly_full| {
             liveness.record_pong(node, clock::now(), Some(Pong { disk_nearly_full, ..pong(7) }));

@@ -92,7 +92,8 @@ mod tests {
         let path = root.path().join("scratch");
         let disk = Arc::new(DiskMonitor::new(root.path(), 0).unwrap());
         let scratch = Scratch::open(&path, Arc::clone(&disk)).unwrap();
-        let (first, second) = (scratch.folder("send").unwrap(), scratch.folder("send").unwrap());
+        let first = scratch.folder("send").unwrap();
+        let second = scratch.folder("send").unwrap();
         assert_ne!(first.path(), second.path());
         let gone = first.path().to_owned();
         drop(first);

@@ -58,7 +58,8 @@ impl Peers {
         let call =
             tokio::time::timeout(shared.settings.snapshot_timeout, client.fetch_snapshot(request)).await;
         let mut pieces = call.map_err(|_| Status::unavailable("it does not respond"))??.into_inner();
-        let (scratch, counters) = (Arc::clone(&shared.scratch), Arc::clone(&shared.counters));
+        let scratch = Arc::clone(&shared.scratch);
+        let counters = Arc::clone(&shared.counters);
         let receiver = FileReceiver { settings: shared.settings, scratch, counters };
         Ok(IncomingSnapshot { head: receiver.head(&mut pieces).await?, receiver, pieces })
     }

@@ -231,7 +231,9 @@ impl SnapshotSender {
         rest: RemainingFiles,
         pieces: mpsc::Sender<SnapshotChunk>,
     ) -> Result<(), SendError> {
-        let (mut next, mut rest, mut files) = (first, rest, 0);
+        let mut next = first;
+        let mut rest = rest;
+        let mut files = 0;
         while let Some(PreparedFile { announced, mut file }) = next {
             let mut left = announced.bytes;
             self.send_piece(&pieces, Chunk::File(announced)).await?;
@@ -319,7 +321,8 @@ fn announce(path: &Path, cipher: Option<&Cipher>) -> io::Result<SnapshotFile> {
     let name = name.ok_or_else(|| io::Error::other("a file of a snapshot has an invalid name"))?;
     let mut file = DataFile::open(path, cipher)?;
     let mut buffer = vec![0; 256 << 10];
-    let (mut bytes, mut crc32c) = (0, 0);
+    let mut bytes = 0;
+    let mut crc32c = 0;
     loop {
         let read = file.read(&mut buffer)?;
         let Some(data) = buffer.get(..read).filter(|data| !data.is_empty()) else { break };

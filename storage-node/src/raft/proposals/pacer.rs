@@ -71,7 +71,8 @@ mod tests {
         let mut pacer = Pacer { round_trip: Duration::from_micros(round_trip_us), ..Pacer::new(began) };
         let latency = Duration::from_micros(round_trip_us + service_us);
         (0..100).for_each(|_| pacer.record_latency(latency));
-        let (mut next, mut count) = (Some(began), 0);
+        let mut next = Some(began);
+        let mut count = 0;
         while let Some(now) = next.filter(|at| *at < began + latency) {
             pacer.record_proposal(now);
             (next, count) = (pacer.next_entry_at().map(|at| at.max(now)), count + 1);

@@ -163,7 +163,8 @@ impl Proposer {
 
     /// Waits until the table and the node may have the next entry in flight.
     async fn turn(&self, limits: Limits, round_trip: Duration, effect_bytes: usize) -> Option<EntryTurn> {
-        let (table, lifetime) = (self.table?, round_trip + OVERDUE_THRESHOLD);
+        let table = self.table?;
+        let lifetime = round_trip + OVERDUE_THRESHOLD;
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
         let bytes = || {
             self.proposals

@@ -32,7 +32,8 @@ fn credential() -> Credential {
 
 /// The context of the user ann.
 fn ann() -> Context {
-    let (name, credential) = ("ann".to_owned(), credential());
+    let name = "ann".to_owned();
+    let credential = credential();
     let login = Login { name, credential, expires_ms: None, client: None, is_secure: true };
     Context::with_timeout(Protocol::Grpc, DEADLINE, Caller::User(Arc::new(login)))
 }

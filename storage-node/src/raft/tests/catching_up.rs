@@ -26,13 +26,15 @@ use crate::seams::clock;
 
 #[tokio::test]
 async fn a_replica_that_was_down_catches_up_without_a_snapshot() {
-    let (book, mut sites) = (Arc::new(TestAddressBook::default()), Vec::new());
+    let book = Arc::new(TestAddressBook::default());
+    let mut sites = Vec::new();
     for number in 1..=3 {
         sites.push(ReplicaNode::start(number, &book, MemoryState::new()).await);
     }
     sites[0].group.initialize(members(1..=3)).await.unwrap();
     let leader = leader_of(&sites).await;
-    let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let away = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     write(&sites[leader], "key", "before").await;
     all_equal(&sites).await;
 
@@ -60,7 +62,8 @@ async fn a_replica_that_was_down_catches_up_without_a_snapshot() {
 
 #[tokio::test]
 async fn commands_that_wait_without_a_majority_are_rejected_and_release_their_memory() {
-    let (book, mut sites) = (Arc::new(TestAddressBook::default()), Vec::new());
+    let book = Arc::new(TestAddressBook::default());
+    let mut sites = Vec::new();
     for number in 1..=3 {
         sites.push(ReplicaNode::start(number, &book, MemoryState::new()).await);
     }
@@ -158,7 +161,9 @@ impl Endpoint for DelayedEndpoint {
 /// Raft does not purge entries that are being sent, and a slow follower is always being sent some.
 #[tokio::test]
 async fn a_slow_follower_does_not_prevent_purging() {
-    let (book, mut sites, mut watching) = (Arc::new(TestAddressBook::default()), Vec::new(), JoinSet::new());
+    let book = Arc::new(TestAddressBook::default());
+    let mut sites = Vec::new();
+    let mut watching = JoinSet::new();
     for number in 1..=3 {
         let site = ReplicaNode::start(number, &book, MemoryState::new()).await;
         watching.spawn(site.watch_peers());

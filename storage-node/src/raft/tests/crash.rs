@@ -23,7 +23,8 @@ struct Outcome {
 /// before the others notice, and writes through the new leader.
 async fn a_leader_loses_its_tail() -> Outcome {
     let book = Arc::new(TestAddressBook::default());
-    let (mut sites, mut states) = (Vec::new(), Vec::new());
+    let mut sites = Vec::new();
+    let mut states = Vec::new();
     for number in 1..=3 {
         let state = MemoryState::new();
         states.push(Arc::clone(&state));

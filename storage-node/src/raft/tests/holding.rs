@@ -15,7 +15,8 @@ use crate::seams::clock;
 /// Three replicas whose nodes ping each other while the set exists.
 async fn three_replicas() -> (Vec<ReplicaNode>, JoinSet<()>) {
     let book = Arc::new(TestAddressBook::default());
-    let (mut sites, mut watching) = (Vec::new(), JoinSet::new());
+    let mut sites = Vec::new();
+    let mut watching = JoinSet::new();
     for number in 1..=3 {
         let site = ReplicaNode::start(number, &book, MemoryState::new()).await;
         watching.spawn(site.watch_peers());

@@ -35,7 +35,8 @@ impl Host {
     pub async fn start(number: u64, book: &Arc<TestAddressBook>) -> Self {
         simulated::begin();
         let node = Node::start(number, book).await;
-        let (disk, state) = (Arc::new(MemoryEngine::default()), MemoryState::new());
+        let disk = Arc::new(MemoryEngine::default());
+        let state = MemoryState::new();
         let log = open_log(&disk, Arc::default());
         let engine: Arc<dyn StateEngine> = Arc::clone(&state) as _;
         let groups = open_groups(&node, &log, &engine).await;
@@ -76,7 +77,8 @@ impl Host {
 
 /// In simulated time, a write to a stalled disk takes longer than any test.
 pub fn open_log(disk: &Arc<MemoryEngine>, is_stalled: Arc<AtomicBool>) -> Arc<Log> {
-    let (engine, options) = (Arc::clone(disk) as _, LogOptions::default());
+    let engine = Arc::clone(disk) as _;
+    let options = LogOptions::default();
     if simulated::is_active() {
         let latency = move || match is_stalled.load(Ordering::Relaxed) {
             true => Duration::from_hours(24),

@@ -88,7 +88,8 @@ async fn a_watch_notices_changes_that_were_not_recorded() {
         commands(2, vec![logged_put(2, 1, "a", "1")]),
     ];
     machine.apply(stream::iter(kept.map(|entry| Ok((entry, None))))).await.unwrap();
-    let (feed, signal) = (Arc::clone(machine.applied().feed()), Arc::default());
+    let feed = Arc::clone(machine.applied().feed());
+    let signal = Arc::default();
     let memory = Pool::new(1 << 20).empty_reservation(UserId::SYSTEM.holder(Purpose::Peers));
     let followed = feed.subscribe(&Interest::Prefix(Bytes::new()), GROUP, &signal, memory);
     let for_a_while = [

@@ -124,7 +124,8 @@ impl TestCluster {
 
 /// Two adjacent partitions with data, on three of these nodes.
 async fn two_partitions_on(nodes: u8) -> (TestCluster, WrittenItems) {
-    let (world, mut written) = (TestCluster::with_partitions(nodes, 2).await, WrittenItems::new());
+    let world = TestCluster::with_partitions(nodes, 2).await;
+    let mut written = WrittenItems::new();
     world.leader(UPPER).await;
     write_all(&world, &mut written, "before", true).await;
     (world, written)

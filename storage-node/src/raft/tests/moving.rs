@@ -76,7 +76,8 @@ async fn a_group_moves_by_snapshot_without_changing_other_groups() {
 
 #[tokio::test]
 async fn a_snapshot_with_keys_of_other_groups_is_rejected() {
-    let (book, folder) = (Arc::new(TestAddressBook::default()), tempfile::tempdir().unwrap());
+    let book = Arc::new(TestAddressBook::default());
+    let folder = tempfile::tempdir().unwrap();
     let disk = Arc::new(DiskMonitor::new(folder.path(), 0).unwrap());
     let scratch = Scratch::open(folder.path().join("scratch"), disk).unwrap();
     let on_disk = RocksState::open(&folder.path().join("state"), RocksStateOptions::default()).unwrap();

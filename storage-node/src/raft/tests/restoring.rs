@@ -223,7 +223,8 @@ fn item(host: &Host, key: &str) -> Option<StoredItem> {
 
 #[tokio::test]
 async fn a_restored_group_elects_a_leader_and_sends_snapshots() {
-    let (backup, mut world) = (TestBackup::write().await, TestCluster::with_partitions(4, 1).await);
+    let backup = TestBackup::write().await;
+    let mut world = TestCluster::with_partitions(4, 1).await;
     world.apply_meta(backup.restore_table(1, 3));
     let (maps, map) = watch::channel(Arc::new(world.map()));
     let mut restorers = JoinSet::new();

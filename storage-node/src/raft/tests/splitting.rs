@@ -175,7 +175,8 @@ impl TestCluster {
     pub(super) async fn split(&mut self, partition: PartitionId, at: u16) -> PartitionId {
         let split = self.order_split_of(partition, at);
         self.apply_map().await;
-        let (child, leader) = (split.child, self.leader(partition).await);
+        let child = split.child;
+        let leader = self.leader(partition).await;
         leader.reshape(command::Command::Split(split)).await.unwrap();
         self.record_split_of(partition, child, leader.applied().descriptor().unwrap().reshaped_at);
         self.settle().await;
@@ -242,7 +243,8 @@ pub(super) async fn write_all(
 
 #[tokio::test]
 async fn both_partitions_work_after_a_split() {
-    let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
+    let mut world = TestCluster::new(3).await;
+    let mut written = BTreeMap::new();
     write_all(&world, &mut written, "before", false).await;
     let split = world.order_split();
     // Only one node knows about the split in advance.
@@ -302,7 +304,8 @@ async fn a_read_has_no_result_if_its_key_is_split_off_meanwhile() {
 
 #[tokio::test]
 async fn a_node_that_was_down_applies_the_split_after_its_restart() {
-    let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
+    let mut world = TestCluster::new(3).await;
+    let mut written = BTreeMap::new();
     write_all(&world, &mut written, "before", false).await;
     let away = world.stop_a_follower_of(PARENT).await;
     let split = world.order_split();
@@ -327,7 +330,8 @@ async fn a_node_that_was_down_applies_the_split_after_its_restart() {
 #[tokio::test]
 async fn a_split_survives_crashes_of_all_nodes() {
     for flush in [false, true] {
-        let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
+        let mut world = TestCluster::new(3).await;
+        let mut written = BTreeMap::new();
         write_all(&world, &mut written, "before", false).await;
         let split = world.order_split();
         world.apply_map().await;
@@ -366,7 +370,8 @@ async fn a_split_survives_crashes_of_all_nodes() {
 /// owned the keys of the other one.
 #[tokio::test]
 async fn a_replica_added_after_a_split_does_not_change_keys_of_the_other_partition() {
-    let (mut world, mut written) = (TestCluster::new(4).await, BTreeMap::new());
+    let mut world = TestCluster::new(4).await;
+    let mut written = BTreeMap::new();
     write_all(&world, &mut written, "before", false).await;
     let split = world.order_split();
     let leader = world.leader(PARENT).await;
@@ -409,7 +414,8 @@ async fn a_replica_added_after_a_split_does_not_change_keys_of_the_other_partiti
 
 #[tokio::test]
 async fn after_a_snapshot_past_the_split_the_other_partition_gets_its_own() {
-    let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
+    let mut world = TestCluster::new(3).await;
+    let mut written = BTreeMap::new();
     write_all(&world, &mut written, "before", false).await;
     let away = world.stop_a_follower_of(PARENT).await;
     let split = world.order_split();
@@ -437,7 +443,8 @@ async fn after_a_snapshot_past_the_split_the_other_partition_gets_its_own() {
 /// One follower has applied the split and purged the log before it. The other follower is behind.
 #[tokio::test]
 async fn a_split_is_completed_if_the_leader_is_lost_right_after_it() {
-    let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
+    let mut world = TestCluster::new(3).await;
+    let mut written = BTreeMap::new();
     write_all(&world, &mut written, "before", false).await;
     let first = (0..3).find(|at| world.hosts[*at].groups.get(PARENT).unwrap().is_leader()).unwrap();
     let [split_by, behind] = [(first + 1) % 3, (first + 2) % 3];
@@ -474,7 +481,8 @@ async fn a_split_is_completed_if_the_leader_is_lost_right_after_it() {
 /// second split.
 #[tokio::test]
 async fn a_node_that_was_down_during_two_splits_receives_a_snapshot() {
-    let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
+    let mut world = TestCluster::new(3).await;
+    let mut written = BTreeMap::new();
     write_all(&world, &mut written, "before", false).await;
     let away = world.stop_a_follower_of(PARENT).await;
     for (partition, at) in [(PARENT, SPLIT_BUCKET), (CHILD, 48)] {

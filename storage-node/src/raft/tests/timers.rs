@@ -29,7 +29,8 @@ struct ThreeReplicas {
 impl ThreeReplicas {
     async fn start() -> Self {
         let book = Arc::new(TestAddressBook::default());
-        let (mut sites, mut watching) = (Vec::new(), JoinSet::new());
+        let mut sites = Vec::new();
+        let mut watching = JoinSet::new();
         for number in 1..=3 {
             let site = ReplicaNode::start(number, &book, MemoryState::new()).await;
             watching.spawn(site.watch_peers());
@@ -240,7 +241,8 @@ async fn a_hibernating_follower_lets_its_own_leader_start_an_election() {
 #[tokio::test]
 async fn a_group_hibernates_while_a_node_does_not_respond_and_updates_it_afterwards() {
     let (three, leader) = ThreeReplicas::hibernating().await;
-    let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lost = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let address = three.disconnect(lost).await;
     write(&three.sites[leader], "key", "second").await;
     three.wait_until("the others hibernate", |sites| !awake(&sites[leader]) && !awake(&sites[other])).await;

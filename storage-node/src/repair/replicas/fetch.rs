@@ -79,7 +79,9 @@ impl Repair {
         damaged: &DamagedReplica,
         retries: &LocalRetries,
     ) -> Result<bool, RepairError> {
-        let (groups, damage, map) = (&self.groups, &self.damage, self.router.map());
+        let groups = &self.groups;
+        let damage = &self.damage;
+        let map = self.router.map();
         let Some(others) = self.other_nodes(damaged.group, &map) else { return Ok(false) };
         // A failing disk only gets the replicas that a majority needs.
         if damage.is_disk_failing() && !others.is_empty() {
@@ -150,7 +152,8 @@ impl Repair {
         others: &[NodeId],
     ) -> Result<FetchOutcome, RepairError> {
         let request = self.groups.copy_request(damaged, map)?;
-        let (mut reasons, mut is_busy) = (Vec::new(), false);
+        let mut reasons = Vec::new();
+        let mut is_busy = false;
         // The same source may fail again and again.
         let first = runtime::random_u64() as usize % others.len().max(1);
         for node in others.iter().cycle().skip(first).take(others.len()) {
@@ -213,7 +216,8 @@ impl Repair {
                 )
             }
         };
-        let (path, spare_bytes) = (quarantined.path(&self.folder), self.disk.spare_bytes());
+        let path = quarantined.path(&self.folder);
+        let spare_bytes = self.disk.spare_bytes();
         threads::blocking(move || {
             if is_unused || is_redundant && folder_size(&path) > spare_bytes {
                 match std::fs::remove_dir_all(&path) {

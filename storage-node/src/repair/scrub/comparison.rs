@@ -23,7 +23,8 @@ impl Scrubber {
     pub(super) async fn compare(&self, partition: PartitionId) -> Result<Comparison, Failure> {
         let mut result = Comparison::Incomplete;
         for attempt in 1..=ATTEMPTS {
-            let (state, view) = (self.meta.state().await?, self.meta.view());
+            let state = self.meta.state().await?;
+            let view = self.meta.view();
             let listed = state.map().partitions.get(&partition);
             let Some(listed) = listed.or(Some(state.meta()).filter(|meta| meta.id == partition)) else {
                 break;
@@ -37,7 +38,9 @@ impl Scrubber {
             let nodes = listed.voters().map(|voter| voter.node);
             let nodes: BTreeSet<NodeId> =
                 nodes.filter(|node| alive.contains(node) && !is_full(*node)).collect();
-            let (voters, expected, is_last) = (listed.voters().count(), nodes.len(), attempt == ATTEMPTS);
+            let voters = listed.voters().count();
+            let expected = nodes.len();
+            let is_last = attempt == ATTEMPTS;
             let digest = DigestRef { partition: partition.0, id: runtime::random_u64() };
             let mut agreement = Agreement::new(voters, nodes.clone());
             let is_compared = match view.reports().groups(&alive).leader(partition) {
@@ -87,7 +90,8 @@ impl Scrubber {
         if self.node_calls.call(leader, &digest, RETRY_DELAY).await.is_err() {
             return Ok(false);
         }
-        let (mut start, mut kept_ranges) = (Bytes::new(), 0);
+        let mut start = Bytes::new();
+        let mut kept_ranges = 0;
         loop {
             self.meta.group().ok_or_else(not_leader)?;
             let began = clock::now();

@@ -78,7 +78,8 @@ impl NodeScrub {
     pub async fn digest_range(&self, request: DigestRangeRequest) -> Result<DigestRangeResponse, Failure> {
         let (group, pinned) = self.pinned(request.digest.unwrap_or_default()).await?;
         let read = move || -> StateResult<DigestRangeResponse> {
-            let (mut digest, mut keys) = (BucketDigest::default(), Vec::new());
+            let mut digest = BucketDigest::default();
+            let mut keys = Vec::new();
             let (end, bytes) = read_range(group, &pinned, &request.start, |item| {
                 digest.add(&item);
                 if request.with_keys {
@@ -93,7 +94,8 @@ impl NodeScrub {
     /// Writes the keys of a range that differ from those of the majority to a file, with their values.
     pub async fn keep_differences(&self, request: KeepDifferencesRequest) -> Result<(), Failure> {
         let (group, pinned) = self.pinned(request.digest.unwrap_or_default()).await?;
-        let (folder, cipher) = (self.differences.clone(), self.cipher.clone());
+        let folder = self.differences.clone();
+        let cipher = self.cipher.clone();
         let keep = move || -> io::Result<PathBuf> {
             let text = differences(group, &pinned, &request.start, request.majority.unwrap_or_default())?;
             fs::create_dir_all(&folder)?;
@@ -133,7 +135,8 @@ impl NodeScrub {
     }
 
     async fn pinned(&self, digest: DigestRef) -> Result<(PartitionId, PinnedEntry), Failure> {
-        let (group, deadline) = (self.replica(digest)?, clock::now() + APPLY_TIMEOUT);
+        let group = self.replica(digest)?;
+        let deadline = clock::now() + APPLY_TIMEOUT;
         let health = group.applied().health();
         loop {
             if self.disk.is_nearly_full() || health.get() != Health::Healthy {

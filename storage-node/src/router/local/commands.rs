@@ -252,10 +252,13 @@ fn try_read(
     partition_ms: u64,
     leader_ms: u64,
 ) -> StateResult<ReadOutcome<Option<Read>>> {
-    let (revision, before) = (group.applied().progress().counter, group.applied().descriptor());
-    let (clocks, removals) = (Clocks { partition_ms, leader_ms }, group.applied().removals());
+    let revision = group.applied().progress().counter;
+    let before = group.applied().descriptor();
+    let clocks = Clocks { partition_ms, leader_ms };
+    let removals = group.applied().removals();
     let began = clock::now();
-    let (elapsed, max_time) = (&|| began.elapsed(), MAX_READ_TIME_WITHOUT_BLOCKING);
+    let elapsed = &|| began.elapsed();
+    let max_time = MAX_READ_TIME_WITHOUT_BLOCKING;
     let host = Host {
         scripts: None,
         subscribers: None,

@@ -44,12 +44,14 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     let wanted = Descriptor { buckets, ..owned };
     let held = read_snapshots::is_held_already(scope.snapshot.as_ref());
     let clocks = barrier(group, scope.stale || held, deadline).await?;
-    let (reader, snapshots) = (Arc::clone(group), Arc::clone(&router.read_snapshots));
+    let reader = Arc::clone(group);
+    let snapshots = Arc::clone(&router.read_snapshots);
     let is_small =
         !scope.count_only && scope.snapshot.is_none() && (1..=MAX_INLINE_ITEMS).contains(&scope.limit);
     let user = permit.user();
     let read = move |may_block| {
-        let (group, reference) = (&*reader, scope.snapshot.as_ref());
+        let group = &*reader;
+        let reference = scope.snapshot.as_ref();
         read(&SnapshotSource {
             group,
             user,

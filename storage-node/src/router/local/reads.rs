@@ -56,7 +56,8 @@ pub(super) fn begin(
 ) -> PendingResult {
     let Some(key) = awaited_key(&kind).cloned() else { return begin_read(group, kind, user, deadline) };
     let [before, after] = [kind.clone(), kind].map(|kind| begin_read(group, kind, user, deadline));
-    let (group, keys) = (Arc::clone(group), [key]);
+    let group = Arc::clone(group);
+    let keys = [key];
     async move {
         // It is registered before the read, so it misses no deletion.
         let waiter = group.applied().deletion_waiters().register(&keys, 0);
@@ -80,7 +81,8 @@ pub(crate) fn awaited_key(kind: &OperationKind) -> Option<&Bytes> {
 }
 
 fn begin_read(group: &Arc<Group>, kind: OperationKind, user: UserId, deadline: Instant) -> PendingResult {
-    let (group, replica) = (Arc::clone(group), Arc::clone(group));
+    let replica = Arc::clone(group);
+    let group = Arc::clone(group);
     async move {
         let outcome = tokio::time::timeout_at(deadline, read_in_lowest_tier(&group, &kind, user)).await;
         let outcome =

@@ -172,7 +172,8 @@ async fn only_usable_certificates_replace_the_current_one() {
 #[tokio::test]
 async fn the_names_in_a_client_certificate_identify_a_user() {
     let folder = TempDir::new().unwrap();
-    let (nodes, users) = (Authority::new(), Authority::new());
+    let nodes = Authority::new();
+    let users = Authority::new();
     nodes.issue(&folder.path().join("clients"), 4000);
     let access = AccessControl::new(SecurityMode::Required);
     let identity = |name: &str| Credential { kind: Some(Kind::CertificateName(name.to_owned())) };
@@ -216,7 +217,8 @@ async fn the_names_in_a_client_certificate_identify_a_user() {
 #[tokio::test]
 async fn only_certificates_of_the_peers_ca_identify_a_peer() {
     let [folder, other] = [TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let (clients, peers) = (Authority::new(), Authority::new());
+    let clients = Authority::new();
+    let peers = Authority::new();
     clients.issue(&folder.path().join("clients"), 3000);
     peers.issue(&folder.path().join("peers"), 4000);
     let access = AccessControl::new(SecurityMode::Required);

@@ -85,7 +85,8 @@ fn claims(now: u64, name: &str, value: Value) -> Value {
 fn only_valid_tokens_for_this_cluster_are_accepted() {
     let server = ApiServer::new();
     let verifier = Verifier::new(&server.issuer()).unwrap();
-    let (rs256, es256) = (json!({ "alg": "RS256", "kid": "rsa" }), json!({ "alg": "ES256", "kid": "ec" }));
+    let rs256 = json!({ "alg": "RS256", "kid": "rsa" });
+    let es256 = json!({ "alg": "ES256", "kid": "ec" });
     let valid = claims(NOW, "jti", json!("1"));
     let expires_ms = (NOW + 3600 + 60) * 1000;
     for header in [&rs256, &es256] {
@@ -143,7 +144,8 @@ fn only_valid_tokens_for_this_cluster_are_accepted() {
 
 #[test]
 fn replaced_keys_and_time_end_the_validity_of_known_tokens() {
-    let (server, tokens) = (ApiServer::new(), Tokens::default());
+    let server = ApiServer::new();
+    let tokens = Tokens::default();
     let token = server.sign(&json!({ "alg": "ES256", "kid": "ec" }), &claims(NOW, "jti", json!("1")));
     assert_eq!(tokens.verify(&token, NOW * 1000), Err(TokenError::UnknownKey));
     let issuer = Arc::new(server.issuer());

@@ -158,7 +158,8 @@ impl RocksPinned {
         range: &KeyRange,
         reverse: bool,
     ) -> StateResult<Box<dyn StateIterator + 'a>> {
-        let (db, inner) = (self.snapshot.borrow_owner(), self.raw_iterator(options, range)?);
+        let db = self.snapshot.borrow_owner();
+        let inner = self.raw_iterator(options, range)?;
         RocksIterator { db, inner, reverse, errors: &self.shared.errors, budget: self.budget.as_ref() }
             .start()
     }

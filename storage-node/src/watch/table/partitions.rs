@@ -27,7 +27,9 @@ impl Watch {
     pub(super) fn attach(&mut self, partition: PartitionId) -> bool {
         let Some(state) = self.partitions.get_mut(&partition) else { return false };
         let Source::Detached(positions) = &state.source else { return true };
-        let (positions, attempts, watched) = (positions.clone(), state.attempts, state.partition);
+        let positions = positions.clone();
+        let attempts = state.attempts;
+        let watched = state.partition;
         state.attempts += 1;
         let items_from = self.pending_items.get(&partition).map(|pending| pending.min_revision);
         let map = self.router.map();

@@ -109,7 +109,8 @@ impl OrderCache {
     /// Announces a write that may change any key.
     pub fn begin_any_write(&self) -> RunningWrite<'_> {
         let mut state = self.state.lock();
-        let (number, evicted) = (state.begin_write(), state.clear());
+        let number = state.begin_write();
+        let evicted = state.clear();
         drop((state, evicted));
         RunningWrite { cache: self, number }
     }
@@ -295,9 +296,11 @@ impl Scope {
     fn cover(&mut self, range: &KeyRange) {
         let size = |start: &[u8], end: &[u8]| start.len() + end.len() + 2 * ENTRY_OVERHEAD_BYTES;
         // A bound may share the buffer of a whole request.
-        let (mut start, mut end) = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end));
+        let mut start = Bytes::copy_from_slice(&range.start);
+        let mut end = Bytes::copy_from_slice(&range.end);
         while let Some((from, to)) = self.last_range_before(Included(&end)).filter(|(_, to)| start <= **to) {
-            let (from, to) = (from.clone(), to.clone());
+            let from = from.clone();
+            let to = to.clone();
             self.covered.remove(&from);
             self.bytes -= size(&from, &to);
             (start, end) = (start.min(from), end.max(to));

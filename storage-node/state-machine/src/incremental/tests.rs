@@ -157,7 +157,8 @@ impl Table {
         let upper = self.partitions.keys().find(|group| **group != LOWER).copied();
         match step {
             Step::Put { key, has_ttl } => {
-                let (key, ttl_ms) = (*key, if *has_ttl { TTL_MS } else { 0 });
+                let key = *key;
+                let ttl_ms = if *has_ttl { TTL_MS } else { 0 };
                 let value = self.clock_ms.to_string().into();
                 let put = PutRequest { key: name(key), value, ttl_ms, ..PutRequest::default() };
                 self.apply(owner_of(self, key), operation(put));
@@ -183,7 +184,8 @@ impl Table {
                 self.apply(owner_of(self, *key), operation(get));
             }
             Step::Clear(bucket) => {
-                let (first_bucket, last_bucket) = (u32::from(*bucket), u32::from(*bucket));
+                let first_bucket = u32::from(*bucket);
+                let last_bucket = u32::from(*bucket);
                 let clear = ClearRequest { first_bucket, last_bucket, ..ClearRequest::default() };
                 self.apply(self.owner(Bucket(*bucket)), operation(clear));
             }
@@ -236,7 +238,8 @@ impl Table {
     }
 
     fn save_pages(&mut self, pages: usize, page_bytes: usize, is_lost: bool) {
-        let (mut saved, mut changes) = (Vec::new(), Vec::new());
+        let mut saved = Vec::new();
+        let mut changes = Vec::new();
         for (group, partition) in &self.partitions {
             let buckets = partition.descriptor.buckets;
             let unsaved =
@@ -260,7 +263,8 @@ impl Table {
 
 /// Restores a backup and all changes up to a time, a few changes at once.
 fn restore(items: &[(Bucket, Item)], backup_ms: u64, changes: &[BackupChange], until_ms: u64) -> Contents {
-    let (engine, owned) = (MemoryState::new(), descriptor(RESTORED, 0, 3));
+    let engine = MemoryState::new();
+    let owned = descriptor(RESTORED, 0, 3);
     let restore = TableRestore { started_ms: STARTED_MS, until_ms, ..TableRestore::default() };
     let mut base = RestoredChanges::default();
     for (bucket, item) in items {
@@ -278,7 +282,8 @@ fn restore(items: &[(Bucket, Item)], backup_ms: u64, changes: &[BackupChange], u
         step.iter().for_each(|change| restored.add(change.clone(), &owned, &restore));
         engine.write(restored.into_changes(&*engine, RESTORED).unwrap()).unwrap();
     }
-    let (mut entries, mut deadlines) = (0, 0);
+    let mut entries = 0;
+    let mut deadlines = 0;
     for bucket in owned.buckets.iter() {
         let mut due = engine.iterate(&keys::due_by(RESTORED, bucket, u64::MAX), false).unwrap();
         while due.current().is_some() {
@@ -314,7 +319,8 @@ proptest! {
                 items.push((bucket, StoredItem::decode(item).unwrap().into_raw_item(name, 0)));
             }
         }
-        let (backup_ms, mut states) = (table.clock_ms, Vec::new());
+        let backup_ms = table.clock_ms;
+        let mut states = Vec::new();
         states.push((backup_ms, contents(&*table.engine, TABLE, backup_ms)));
         for step in &after {
             table.run(step);

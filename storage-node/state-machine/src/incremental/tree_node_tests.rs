@@ -59,8 +59,8 @@ fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
 }
 
 fn stored_tree_nodes(engine: &MemoryState) -> TreeNodes {
-    let (mut records, mut tree_nodes) =
-        (engine.iterate(&keys::tree_nodes_of(TABLE, BUCKET), false).unwrap(), TreeNodes::new());
+    let mut records = engine.iterate(&keys::tree_nodes_of(TABLE, BUCKET), false).unwrap();
+    let mut tree_nodes = TreeNodes::new();
     while let Some((key, content)) = records.current() {
         tree_nodes.insert(keys::parse_tree_node(key).unwrap().1, Bytes::copy_from_slice(content));
         records.advance().unwrap();

@@ -16,7 +16,8 @@ pub fn equal(left: Json<'_>, right: Json<'_>) -> bool {
         (Kind::Number, Kind::Number) => number::compare(left.text(), right.text()) == Ordering::Equal,
         (Kind::String, Kind::String) => left.as_string() == right.as_string(),
         (Kind::Array, Kind::Array) => {
-            let (mut left, mut right) = (left.elements(), right.elements());
+            let mut left = left.elements();
+            let mut right = right.elements();
             loop {
                 match (left.next(), right.next()) {
                     (None, None) => return true,
@@ -26,7 +27,8 @@ pub fn equal(left: Json<'_>, right: Json<'_>) -> bool {
             }
         }
         (Kind::Object, Kind::Object) => {
-            let (left, right) = (left.members_by_name(), right.members_by_name());
+            let left = left.members_by_name();
+            let right = right.members_by_name();
             left.len() == right.len()
                 && left.zip(right).all(|(left, right)| left.0 == right.0 && equal(left.1, right.1))
         }

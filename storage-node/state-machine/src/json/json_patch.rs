@@ -182,7 +182,8 @@ impl<'a> PatchExecution<'a> {
             }
             Operation::Copy { from, path } => {
                 let found = self.find(from)?;
-                let (bytes, memory) = (found.size().bytes, found.memory_bytes());
+                let bytes = found.size().bytes;
+                let memory = found.memory_bytes();
                 self.budget.take(memory)?;
                 let copied = self.find(from)?.clone();
                 self.count_work(bytes)?;
@@ -194,7 +195,8 @@ impl<'a> PatchExecution<'a> {
                 let read = self.find(path)?.size().bytes;
                 self.count_work(read.saturating_mul(value.depth() + 1))?;
                 let found = self.find(path)?;
-                let (read, is_equal) = (found.bytes_to_open(), found.equals(*value));
+                let read = found.bytes_to_open();
+                let is_equal = found.equals(*value);
                 self.count_work(read)?;
                 match is_equal {
                     true => Ok(()),
@@ -251,7 +253,8 @@ impl<'a> PatchExecution<'a> {
 
     fn find(&mut self, path: &Pointer) -> Result<&mut Tree<'a>, PatchError> {
         let Some((last, parents)) = path.split_last() else { return Ok(&mut self.root) };
-        let (at, what) = (self.index, self.description.clone());
+        let at = self.index;
+        let what = self.description.clone();
         let missing = |why| PatchError::NoSuchPath { operation: at, what, why };
         match self.open_path(parents)? {
             Tree::Object(object) => object.get_mut(last.text()).ok_or_else(|| missing(no_member(last))),

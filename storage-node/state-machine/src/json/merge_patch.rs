@@ -70,7 +70,8 @@ mod tests {
     const MAX_BYTES: usize = 1 << 20;
 
     fn merged(value: &str, patch: &str) -> String {
-        let (value, patch) = (Json::parse(value.as_bytes()).unwrap(), Json::parse(patch.as_bytes()).unwrap());
+        let value = Json::parse(value.as_bytes()).unwrap();
+        let patch = Json::parse(patch.as_bytes()).unwrap();
         String::from_utf8(merge(Some(value), patch, MAX_BYTES).unwrap()).unwrap()
     }
 

@@ -15,7 +15,8 @@ struct NormalizedNumber<'a> {
 
 /// Compares two JSON numbers.
 pub fn compare(left: &str, right: &str) -> Ordering {
-    let (left, right) = (NormalizedNumber::of(left), NormalizedNumber::of(right));
+    let left = NormalizedNumber::of(left);
+    let right = NormalizedNumber::of(right);
     match (left.sign(), right.sign()) {
         (-1, -1) => right.compare_size(&left),
         (1, 1) => left.compare_size(&right),
@@ -31,7 +32,8 @@ impl<'a> NormalizedNumber<'a> {
         };
         let (mantissa, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        let (whole, mut fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+        let whole = whole.trim_start_matches('0');
+        let mut fraction = fraction.trim_end_matches('0');
         let mut exponent = parse_exponent(power).saturating_add(whole.len() as i64);
         let mut whole = whole;
         if whole.is_empty() {
@@ -115,7 +117,8 @@ mod tests {
         #[test]
         fn it_agrees_with_integers_and_floats(left in any::<i64>(), right in any::<i64>(), power in -3_i32..3) {
             prop_assert_eq!(compare(&left.to_string(), &right.to_string()), left.cmp(&right));
-            let (left, right) = (left as i32, right as i32);
+            let left = left as i32;
+            let right = right as i32;
             let scaled = compare(&format!("{left}e{power}"), &format!("{right}.0e{power}"));
             prop_assert_eq!(scaled, left.cmp(&right));
         }

@@ -90,7 +90,8 @@ impl Schema {
             return self.validator.is_valid(&value).then_some(()).ok_or_else(why);
         }
         self.validator.validate(&value).map_err(|error| {
-            let (at, by) = (location(error.instance_path().as_str()), error.schema_path().as_str());
+            let at = location(error.instance_path().as_str());
+            let by = error.schema_path().as_str();
             // Without the value itself, which may be long and which the client knows.
             let why = truncated(error.masked_with(format!("the value {at}")).to_string());
             format!("{why} (schema: {by})")

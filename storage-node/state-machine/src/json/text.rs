@@ -133,7 +133,8 @@ impl<'a> Json<'a> {
 
     /// The number of nesting levels; 0 for a scalar.
     pub fn depth(self) -> usize {
-        let (mut depth, mut max) = (0_usize, 0);
+        let mut depth = 0_usize;
+        let mut max = 0;
         for byte in self.bytes_outside_strings() {
             match byte {
                 b'[' | b'{' => {
@@ -149,7 +150,8 @@ impl<'a> Json<'a> {
 
     /// The text without the content of strings.
     pub fn bytes_outside_strings(self) -> impl Iterator<Item = u8> {
-        let (mut in_string, mut escaped) = (false, false);
+        let mut in_string = false;
+        let mut escaped = false;
         self.text.bytes().filter(move |byte| {
             match byte {
                 _ if escaped => escaped = false,

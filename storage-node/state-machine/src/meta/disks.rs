@@ -25,14 +25,16 @@ const MARGIN_PERCENT: u64 = 2;
 /// The next move of a replica off a disk that is getting full. The previous one must have ended, so that this
 /// one is based on the usage after it.
 pub fn next_eviction(state: &MetaState, observed: &ObservedReports<'_>) -> Option<Move> {
-    let (reports, alive) = (observed.reports, observed.alive());
+    let reports = observed.reports;
+    let alive = observed.alive();
     let full = state.serving_nodes().filter(|node| alive.contains(node) && is_full(reports, *node));
     let mut full: Vec<NodeId> = full.collect();
     if full.is_empty() {
         return None;
     }
     full.sort_by_key(|node| load_of(reports, *node).and_then(|load| load.disk_room_below(100)));
-    let (busy, without_memory) = (state.busy_partitions(), state.full_nodes());
+    let busy = state.busy_partitions();
+    let without_memory = state.full_nodes();
     let targets = state.serving_nodes().filter(|node| alive.contains(node) && !without_memory.contains(node));
     let targets: Vec<NodeId> = targets.collect();
     let groups = reports.groups(&alive);

@@ -183,7 +183,8 @@ impl EventLog {
             event.message.truncate(end);
             event.message.push('…');
         }
-        let (id, kind) = (event.id, event.kind);
+        let id = event.id;
+        let kind = event.kind;
         self.events.insert(id, Arc::new(event));
         let removed = self.surplus(kind);
         if let Some(removed) = removed {

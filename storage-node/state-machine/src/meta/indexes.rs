@@ -39,7 +39,8 @@ pub fn with_indexes(
         }
     }
     if changed.indexes.len() > MAX_INDEXES {
-        let (limit, actual) = (MAX_INDEXES as u64, changed.indexes.len() as u64);
+        let limit = MAX_INDEXES as u64;
+        let actual = changed.indexes.len() as u64;
         return Err(Rejection::LimitExceeded { what: Limit::Indexes, limit, actual });
     }
     if changed != settings {

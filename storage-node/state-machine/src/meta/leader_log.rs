@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn a_node_gets_only_the_leaders_that_are_new_to_it() {
-        let (mut log, alive) = (LeaderLog::for_term(3), BTreeSet::from([node(1), node(2)]));
+        let mut log = LeaderLog::for_term(3);
+        let alive = BTreeSet::from([node(1), node(2)]);
         let since =
             |log: &LeaderLog, version| log.since(version).map(|(id, node)| (id.0, node)).collect::<Vec<_>>();
         log.record(node(1), &[leads(0, 3), leads(1, 1), leads(2, 1)], &alive);

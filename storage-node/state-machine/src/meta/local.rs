@@ -112,7 +112,8 @@ fn problems(
         // The majority was lost when this many voters were silent.
         let decisive = partition.voters().count().div_ceil(2);
         let since = |nth: usize| silences.iter().rev().nth(nth - 1).copied().unwrap_or_default();
-        let (leaderless_ms, incomplete_ms) = (since(decisive.max(1)), since(1));
+        let leaderless_ms = since(decisive.max(1));
+        let incomplete_ms = since(1);
         symptoms.extend(partition_symptoms(partition.id, health(partition), leaderless_ms, incomplete_ms));
     }
     // Only durations count here, so the time can start at 0.
@@ -140,7 +141,8 @@ fn summary(status: &StatusResponse, can_elect: bool) -> String {
         return "This node has not received the partition map since it was started.".to_owned();
     }
     let unreachable = status.nodes.iter().filter(|node| !node.alive).count();
-    let (blocked, partitions) = (status.partitions_without_leader, status.partitions);
+    let blocked = status.partitions_without_leader;
+    let partitions = status.partitions;
     let consequence = match blocked {
         0 if can_elect => "the metadata group has no leader yet: the cluster cannot be changed".to_owned(),
         0 => "the metadata group has no majority: the cluster cannot be changed".to_owned(),
@@ -217,7 +219,8 @@ mod tests {
         apply_changes(&mut map, &state.changes_since(placement::Revision(0))).unwrap();
         let responder = Responder { node: node(3), version: "0.1.0".to_owned() };
         let ask = |silence_ms: Option<u64>| {
-            let (own, reported) = (ReportRequest::default(), ReportedProblems::default());
+            let own = ReportRequest::default();
+            let reported = ReportedProblems::default();
             status(&map, state.cluster().unwrap(), &responder, |_| silence_ms, &own, reported)
         };
         let blocked = ask(Some(1_000));

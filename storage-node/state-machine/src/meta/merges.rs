@@ -31,7 +31,8 @@ use super::voter_change::{GroupView, VoterChange};
 
 impl MetaState {
     pub(super) fn start_merge(&mut self, start: StartMerge) -> Result<CommandOutcome, Rejection> {
-        let (id, source) = (PartitionId(start.partition), PartitionId(start.source));
+        let id = PartitionId(start.partition);
+        let source = PartitionId(start.source);
         let lower = self.map.partitions.get(&id).ok_or(Rejection::UnknownPartition(id))?;
         let upper = self.map.partitions.get(&source).ok_or(Rejection::UnknownPartition(source))?;
         let reject = |why: &str| {
@@ -59,7 +60,8 @@ impl MetaState {
 
     pub(super) fn advance_merge(&mut self, advance: AdvanceMerge) -> Result<CommandOutcome, Rejection> {
         let source = PartitionId(advance.source);
-        let (from, to) = (advance.from(), advance.to());
+        let from = advance.from();
+        let to = advance.to();
         let reject = |why: &str| Err(Rejection::MergeRejected(format!("partition {source} {why}")));
         let bootstrap = self.bootstraps.get(&source).ok_or(Rejection::UnknownPartition(source))?;
         let table = bootstrap.table;
@@ -253,7 +255,8 @@ pub fn gather(state: &MetaState, pair: Pair<'_>, alive: &BTreeSet<NodeId>, max_l
     if moving.contains(&lower.id) || moving.contains(&upper.id) {
         return GatherStep::Wait("a replica is being moved");
     }
-    let (here, there) = (nodes_of(lower), nodes_of(upper));
+    let here = nodes_of(lower);
+    let there = nodes_of(upper);
     let stray = upper.replicas.iter().find(|replica| !here.contains(&replica.node));
     if let (Some(replica), Some(to)) = (stray, here.difference(&there).next()) {
         if !alive.contains(to) {
@@ -263,7 +266,9 @@ pub fn gather(state: &MetaState, pair: Pair<'_>, alive: &BTreeSet<NodeId>, max_l
                 None => GatherStep::Wait("a partition has no reachable leader"),
             };
         }
-        let (partition, replica, from) = (upper.id, replica.id, replica.node);
+        let partition = upper.id;
+        let from = replica.node;
+        let replica = replica.id;
         return GatherStep::Move(Move::Replace { partition, replica, from, to: *to });
     }
     for (partition, report) in [pair.lower, pair.upper] {

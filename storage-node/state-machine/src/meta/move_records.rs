@@ -129,7 +129,9 @@ impl MetaState {
     pub(super) fn advance_move(&mut self, advance: AdvanceMove) -> Result<CommandOutcome, Rejection> {
         let id = MoveId(advance.id);
         let record = self.moves.get(&id).ok_or(Rejection::UnknownMove(advance.id))?.clone();
-        let (from, to, ending) = (advance.from(), advance.to(), advance.ending());
+        let from = advance.from();
+        let to = advance.to();
+        let ending = advance.ending();
         if record.stage != from || record.ended.is_some() {
             return Err(Rejection::MoveStage(format!(
                 "move {id} is at stage {}, not {}: another scheduler has advanced it",
@@ -266,7 +268,8 @@ impl MetaState {
 
     /// Updates the map after Raft has changed the voters.
     fn apply_new_voters(&mut self, record: &MoveRecord) {
-        let (old, new) = (record.old_replica(), record.new_replica);
+        let old = record.old_replica();
+        let new = record.new_replica;
         self.change_partition(record.partition(), |replicas| {
             replicas.retain(|replica| Some(replica.id) != old);
             for replica in replicas.iter_mut().filter(|replica| Some(replica.id) == new) {

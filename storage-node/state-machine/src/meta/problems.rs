@@ -565,7 +565,9 @@ pub(super) fn members(map: &PartitionMap) -> impl Iterator<Item = &Node> {
 
 /// The symptoms according to the reports of the nodes.
 fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
-    let (map, reports, now_ms) = (state.map(), observed.reports, observed.now_ms);
+    let map = state.map();
+    let reports = observed.reports;
+    let now_ms = observed.now_ms;
     let alive = observed.alive();
     let groups = reports.groups(&alive);
     let common_ms = reports.common_clock_ms(&alive, members(map).count(), now_ms);

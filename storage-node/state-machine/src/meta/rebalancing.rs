@@ -33,7 +33,8 @@ pub fn plan(
     observed: &ObservedReports<'_>,
     may_reshard: bool,
 ) -> Plan {
-    let (map, alive) = (state.map_without_tests(), observed.alive());
+    let map = state.map_without_tests();
+    let alive = observed.alive();
     let has_room = state.map.partitions.len() < MAX_PARTITIONS;
     // Requested splits and merges come first.
     let settled = state
@@ -67,7 +68,8 @@ pub fn plan(
 
 /// What the planner must know besides the map and the leaders.
 pub fn policy(state: &MetaState, observed: &ObservedReports<'_>) -> Policy {
-    let (map, alive) = (state.map(), observed.alive());
+    let map = state.map();
+    let alive = observed.alive();
     let restored = map.partitions.values().filter(|partition| state.is_being_restored(partition.table));
     let damaged = damage::damaged_replicas(state, observed.reports).map(|(partition, _)| partition);
     Policy {

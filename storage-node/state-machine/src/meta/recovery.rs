@@ -114,7 +114,8 @@ impl MetaState {
 
     /// Records that a surviving replica is the only voter.
     pub(super) fn record_recovery(&mut self, record: RecordRecovery) -> Result<CommandOutcome, Rejection> {
-        let (id, survivor) = (PartitionId(record.partition), ReplicaId(record.replica));
+        let id = PartitionId(record.partition);
+        let survivor = ReplicaId(record.replica);
         let partition = self.map.partitions.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
         let bootstrap = self.bootstraps.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
         if bootstrap.recovery.take_if(|replica| *replica == survivor).is_none() {
@@ -339,7 +340,8 @@ fn new_places(
 
 /// The voters of a partition after a move.
 fn voters_after(partition: &Partition, record: &MoveRecord) -> Vec<Replica> {
-    let (old, new) = (record.old_replica(), record.new_replica);
+    let old = record.old_replica();
+    let new = record.new_replica;
     let votes = |replica: &&Replica| {
         (replica.role == Role::Voter && Some(replica.id) != old) || Some(replica.id) == new
     };

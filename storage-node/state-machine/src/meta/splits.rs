@@ -50,7 +50,8 @@ impl MetaState {
             ));
         };
         if self.map.partitions.len() + self.active_splits().count() >= MAX_PARTITIONS {
-            let (limit, actual) = (MAX_PARTITIONS as u64, MAX_PARTITIONS as u64 + 1);
+            let limit = MAX_PARTITIONS as u64;
+            let actual = MAX_PARTITIONS as u64 + 1;
             return Err(Rejection::LimitExceeded { what: Limit::Partitions, limit, actual });
         }
         let voters: Vec<Replica> = partition.voters().copied().collect();
@@ -71,7 +72,8 @@ impl MetaState {
     }
 
     pub(super) fn record_split(&mut self, record: RecordSplit) -> Result<CommandOutcome, Rejection> {
-        let (id, child) = (PartitionId(record.partition), PartitionId(record.child));
+        let id = PartitionId(record.partition);
+        let child = PartitionId(record.child);
         if self.map.partitions.contains_key(&child) {
             return Ok(CommandOutcome { already: true, ..CommandOutcome::done() });
         }
@@ -86,7 +88,8 @@ impl MetaState {
         bootstrap.buckets = partition.buckets;
         bootstrap.epoch.0 += 1;
         bootstrap.reshaped_at = record.log_index;
-        let (table, epoch) = (partition.table, partition.epoch);
+        let table = partition.table;
+        let epoch = partition.epoch;
         // The split-off partition has state only where the old one has a replica. After a recovery,
         // that can be a minority of its replicas.
         let is_lost = |replica: &&Replica| {
@@ -157,7 +160,8 @@ impl MetaState {
         let (Some(known), Some(details)) = (self.map.tables.get(&table), self.tables.get(&table)) else {
             return Ok(0);
         };
-        let (buckets, present) = (u32::from(known.buckets.get()), details.partitions);
+        let buckets = u32::from(known.buckets.get());
+        let present = details.partitions;
         check_partition_limits(min, max, buckets)?;
         // Active splits and merges are completed, even if the new limits do not need them.
         let (split, joined) = self.count_active_reshapes(table);

@@ -383,7 +383,8 @@ mod tests {
     /// The status after the state has lasted for this long.
     fn ask(state: &MetaState, reports: &Reports, lasted_ms: u64) -> StatusResponse {
         let observed = ObservedReports { reports, now_ms: 10_500, alive_within_ms: 3_000, max_lag: 10 };
-        let (now_ms, alive_within_ms) = (observed.now_ms + lasted_ms, observed.alive_within_ms + lasted_ms);
+        let now_ms = observed.now_ms + lasted_ms;
+        let alive_within_ms = observed.alive_within_ms + lasted_ms;
         let mut list = ProblemList::default();
         list.update(state, &observed);
         let problems = list.update(state, &ObservedReports { now_ms, alive_within_ms, ..observed }).to_vec();

@@ -143,7 +143,8 @@ pub fn table(name: &str, partitions: &[&[u8]]) -> Command {
 /// The command that gives the table `orders` exactly this number of partitions.
 pub fn set_partitions(partitions: u32) -> Command {
     let name = "orders".to_owned();
-    let (partitions, max_partitions) = (Some(partitions), Some(partitions));
+    let max_partitions = Some(partitions);
+    let partitions = Some(partitions);
     Command::AlterTable(AlterTableRequest {
         name,
         partitions,

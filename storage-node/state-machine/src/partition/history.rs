@@ -192,7 +192,8 @@ impl History {
         for (bucket, entry) in sets {
             let last = entry.last().map_or(progress.counter, |change| change.revision);
             let mut set = ChangeSet { clock_ms, entry_end, changes: entry };
-            let (key, record) = (keys::changes(descriptor.table, bucket, last), set.encode());
+            let key = keys::changes(descriptor.table, bucket, last);
+            let record = set.encode();
             progress.history_bytes += (key.len() + record.len()) as u64;
             changes.put(key, record);
             set.changes.iter_mut().for_each(StoredChange::drop_tree_nodes);

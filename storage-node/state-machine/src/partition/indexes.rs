@@ -217,7 +217,8 @@ impl Indexes {
             let key = |value: &Bytes| {
                 keys::index_entry(table, replacement.bucket, definition.id, value, replacement.key)
             };
-            let (old, new) = (entries(before, deadlines[0]), entries(after, deadlines[1]));
+            let old = entries(before, deadlines[0]);
+            let new = entries(after, deadlines[1]);
             let size = |entries: &BTreeMap<Bytes, Bytes>| {
                 let sizes =
                     entries.iter().map(|(value, entry)| value.len() + replacement.key.len() + entry.len());
@@ -400,7 +401,8 @@ impl PendingChanges {
             let there = values.values.iter().filter(|value| !value.is_missing());
             there.map(|value| value.encoded.clone()).collect()
         };
-        let (before, after) = (there(before), there(after));
+        let before = there(before);
+        let after = there(after);
         let tag = partition_key(replacement.key);
         let claim = |value: &Bytes| {
             keys::index_claim(view.descriptor.table, replacement.bucket, definition.id, tag, value)

@@ -25,7 +25,8 @@ use crate::keys::{self, GroupRecord};
 impl PartitionState {
     /// Freezes the partition, so that another one can absorb it.
     pub(super) fn freeze(&mut self, freeze: &Freeze) -> bool {
-        let (into, epoch) = (Some(PartitionId(freeze.into)), Epoch(freeze.epoch));
+        let into = Some(PartitionId(freeze.into));
+        let epoch = Epoch(freeze.epoch);
         if self.descriptor.frozen_for.is_none() && epoch.0 == self.descriptor.epoch.0 + 1 {
             self.set_descriptor(Descriptor { epoch, frozen_for: into, ..self.descriptor });
         }
@@ -110,7 +111,8 @@ impl PartitionState {
             reshaped_at: entry,
             ..owned
         });
-        let (progress, changes) = (&mut self.progress, &mut self.direct);
+        let progress = &mut self.progress;
+        let changes = &mut self.direct;
         self.history.absorb(&other.history, &floors, progress, changes);
         if !self.history.is_on() {
             // The absorbed partition may not know yet that no history is kept.

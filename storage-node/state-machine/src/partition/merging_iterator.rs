@@ -227,13 +227,15 @@ mod tests {
         #[test]
         fn all_keys_are_returned_in_order(keys: BTreeSet<u8>, buckets in 1..9_u8, reverse: bool, is_short: bool) {
             let value_of = |key: u8| vec![key; if key.is_multiple_of(5) { MAX_COPIED_VALUE_BYTES + 1 } else { 1 }];
-            let (state, mut changes) = (MemoryState::new(), Changes::default());
+            let state = MemoryState::new();
+            let mut changes = Changes::default();
             for key in &keys {
                 changes.put(keys::join(TableId(1), Bucket((key % buckets).into()), &[*key]), value_of(*key).into());
             }
             state.write(changes).unwrap();
             let ranges = (0..9).map(|bucket| keys::data_of(TableId(1), BucketRange { first: Bucket(bucket), last: Bucket(bucket) }));
-            let (state, expected) = (LimitedState(&state), if is_short { 1 } else { 1_000 });
+            let state = LimitedState(&state);
+            let expected = if is_short { 1 } else { 1_000 };
             let mut merged = MergingIterator::new(&state, ranges.collect(), reverse, expected).unwrap();
             let mut values = Vec::new();
             while let Some((_, value)) = merged.next().unwrap() {

@@ -75,7 +75,8 @@ impl<'a> OrderedKeys<'a> {
             }
             _ => (Vec::new(), range),
         };
-        let (cached, current) = (cached.into_iter(), Default::default());
+        let cached = cached.into_iter();
+        let current = Default::default();
         Self { state, cache, reverse, expected_keys, cached, current, rest, merged: None, merged_keys: 0 }
     }
 
@@ -140,7 +141,8 @@ fn read_ahead(
     let Ok(mut merged) = MergingIterator::new(state, range.in_each_bucket(), reverse, u64::MAX) else {
         return false;
     };
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     let is_complete = loop {
         match merged.next() {
             Ok(Some((key, value))) => {

@@ -104,7 +104,8 @@ impl Progress {
         }
         bytes.advance(1);
         let present = bytes.get_u8() != 0;
-        let (term, index) = (bytes.get_u64(), bytes.get_u64());
+        let term = bytes.get_u64();
+        let index = bytes.get_u64();
         Ok(Self {
             applied: present.then(|| LogPosition::new(term, index)),
             clock_ms: bytes.get_u64(),

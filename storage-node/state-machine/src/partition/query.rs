@@ -51,7 +51,9 @@ pub fn index_page(
     let mut bytes = 0;
     let mut reads = ItemReads::default();
     let reverse = question.request.reverse;
-    let (table, buckets, index) = (descriptor.table, descriptor.buckets, question.definition.id);
+    let table = descriptor.table;
+    let buckets = descriptor.buckets;
+    let index = question.definition.id;
     for (start, end) in question.remaining_ranges() {
         let keys = keys::index_entries(table, buckets.first, index, &start, &end).within_bucket();
         let range = MultiBucketRange { table, buckets, keys };

@@ -88,7 +88,8 @@ pub fn scan_page(
         Ok(selection) => selection,
         Err(refused) => return Ok(ScanPage { failure: Some(refused), ..page }),
     };
-    let (mut bytes, mut last_examined_key) = (0, Vec::new());
+    let mut bytes = 0;
+    let mut last_examined_key = Vec::new();
     while let Some((key, value)) = items.next()? {
         let key = keys::user_key(key);
         let head = StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;

@@ -69,7 +69,8 @@ pub fn restored_item(
         let key = keys::tree_node(owned.table, bucket, &item.key, number);
         return Some(RestoredItem { key, value: item.value, expiry: None, tree_node_count: 0 });
     }
-    let (content, deadline_ms) = (item.content(), item.expires_at_ms.unwrap_or_default());
+    let content = item.content();
+    let deadline_ms = item.expires_at_ms.unwrap_or_default();
     let expires_at_ms = if deadline_ms == 0 || !restore.test.is_empty() {
         deadline_ms
     } else if is_due(deadline_ms, clock_ms) && !content.is_collection() {

@@ -281,7 +281,8 @@ impl Sessions {
 
     fn load_session(&mut self, client: ClientId, bytes: &[u8]) -> Result<(), prost::DecodeError> {
         let stored = Session::decode(bytes)?;
-        let (mut answers, mut applied) = (BTreeMap::new(), BTreeMap::new());
+        let mut answers = BTreeMap::new();
+        let mut applied = BTreeMap::new();
         for StoredResponse { sequence, batch_index: part, result, fingerprint } in stored.responses {
             match result {
                 Some(result) => drop(answers.insert((sequence, part), (fingerprint, result.to_vec().into()))),

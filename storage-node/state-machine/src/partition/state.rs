@@ -245,7 +245,8 @@ impl PartitionState {
                 Some(CommandResult::Done)
             }
             Some(command::Command::TrimHistory(trim)) => {
-                let (progress, changes) = (&mut self.progress, &mut self.direct);
+                let progress = &mut self.progress;
+                let changes = &mut self.direct;
                 self.history.trim(trim.up_to, &self.descriptor, progress, changes);
                 Some(CommandResult::Done)
             }
@@ -270,7 +271,8 @@ impl PartitionState {
         if self.settings.as_ref().is_some_and(|known| known.version >= settings.version) {
             return Ok(());
         }
-        let (descriptor, overlay) = (&self.descriptor, &self.overlay);
+        let descriptor = &self.descriptor;
+        let overlay = &self.overlay;
         self.indexes.configure(&settings, descriptor, || {
             Ok(overlay.is_empty() && !holds_items(state, descriptor)?)
         })?;
@@ -294,7 +296,8 @@ impl PartitionState {
 
     /// Replaces the settings. If they enable history, earlier changes are not available.
     pub(super) fn apply_settings(&mut self, mut settings: TableSettings) {
-        let (kept, was_backed_up) = (self.history.is_on(), self.history.records_renewals());
+        let kept = self.history.is_on();
+        let was_backed_up = self.history.records_renewals();
         self.history.configure(&settings);
         settings.backup_after = match (was_backed_up, self.history.records_renewals()) {
             (true, true) => self.settings.as_ref().unwrap_or(&settings).backup_after,
@@ -312,7 +315,8 @@ impl PartitionState {
                 self.feed_reset = true;
             }
             (true, false) => {
-                let (progress, changes) = (&mut self.progress, &mut self.direct);
+                let progress = &mut self.progress;
+                let changes = &mut self.direct;
                 self.history.trim(u64::MAX, &self.descriptor, progress, changes);
             }
             _ => {}
@@ -324,7 +328,9 @@ impl PartitionState {
 
     /// Continues the build of an index.
     fn build_index(&mut self, build: &BuildIndex, state: &dyn StateView) -> StateResult<()> {
-        let (descriptor, overlay, clock_ms) = (&self.descriptor, &self.overlay, self.progress.clock_ms);
+        let descriptor = &self.descriptor;
+        let overlay = &self.overlay;
+        let clock_ms = self.progress.clock_ms;
         self.indexes.build(build, &PartitionView { descriptor, overlay, state, clock_ms })
     }
 

@@ -76,7 +76,9 @@ pub fn read(
             readers.advance(BucketReader::begin(view, table, bucket, run.after)?, group)?;
         }
     }
-    let (mut changes, mut bytes, mut scanned_bytes) = (Vec::new(), 0, 0);
+    let mut changes = Vec::new();
+    let mut bytes = 0;
+    let mut scanned_bytes = 0;
     let mut last = positions.iter().map(|run| run.after).min().unwrap_or(0);
     while let Some((reader, current)) = readers.pop() {
         // A page always ends at the end of a revision. Clearing several buckets is a single

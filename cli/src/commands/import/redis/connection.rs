@@ -157,8 +157,8 @@ impl RedisConnection {
 
     fn authenticate(&mut self, url: &Url) -> io::Result<()> {
         let Some(password) = url.password() else { return Ok(()) };
-        let (user, password): (Vec<u8>, Vec<u8>) =
-            (percent_decode_str(url.username()).collect(), percent_decode_str(password).collect());
+        let user: Vec<u8> = percent_decode_str(url.username()).collect();
+        let password: Vec<u8> = percent_decode_str(password).collect();
         // Before version 6, Redis had no users.
         let result = match user.is_empty() {
             true => self.call(&[b"AUTH", &password]),

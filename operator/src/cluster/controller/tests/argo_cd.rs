@@ -65,7 +65,8 @@ async fn a_cluster_that_matches_its_spec_is_healthy() {
 
 #[tokio::test]
 async fn a_cluster_is_progressing_until_its_current_spec_is_applied() {
-    let (server, mut new) = (ApiServer::default(), resource(3));
+    let server = ApiServer::default();
+    let mut new = resource(3);
     assert_eq!(fixtures::health(&new), "Progressing");
     reconcile_at(&new, &context(&server, Vec::new(), Vec::new()), Timestamp::now()).await.unwrap();
     new.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();

@@ -50,7 +50,8 @@ async fn a_pod_is_restarted_only_if_its_replacement_is_admitted() {
 
 #[tokio::test]
 async fn a_missing_pod_is_retried_and_reported_with_the_event_about_it() {
-    let (denied, unknown) = ("the webhook denied the request", "a dry run admits it");
+    let denied = "the webhook denied the request";
+    let unknown = "a dry run admits it";
     for (pod, age, expected) in [("kv-a-2-0", 1, denied), ("kv-a-2-0", 60, unknown), ("kv-a-1-0", 1, unknown)]
     {
         let (server, _admin, mut pods, mut resource, now) = settled(3).await;
@@ -81,8 +82,8 @@ async fn a_fence_is_recorded_before_the_pod_is_restarted() {
     resource.metadata.annotations = Some([(FENCED.to_owned(), "kv-a-1-0".to_owned())].into());
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let conversation = server.take_requests();
-    let (recorded, deleted) =
-        (conversation.find(&format!("PATCH {SETS}/kv-a-1")), conversation.find("DELETE"));
+    let recorded = conversation.find(&format!("PATCH {SETS}/kv-a-1"));
+    let deleted = conversation.find("DELETE");
     assert!(recorded.is_some() && recorded < deleted, "{conversation}");
     assert_eq!(of_verb(&conversation, "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-1-0"]);
     let template = server.object(&format!("{SETS}/kv-a-1")).unwrap()["spec"]["template"]["metadata"].clone();

@@ -38,12 +38,14 @@ async fn a_cluster_that_starts_secure_gets_no_plain_connection() {
     let variables = json!([{ "name": "TRILITH_SECURITY", "value": "required" }]);
     let containers = json!([{ "name": "node", "env": variables }]);
     server.change(SET, &json!({ "spec": { "template": { "spec": { "containers": containers } } } }));
-    let (context, now) = (context(&server, pods, Vec::new()), Timestamp::now().as_second());
+    let context = context(&server, pods, Vec::new());
+    let now = Timestamp::now().as_second();
     let mut cluster = resource(3);
     cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
     let pass = pass(&context, Timestamp::now());
     assert_eq!(certificates::reconcile(&pass, &cluster, None).await.problem, None);
-    let (key, tls) = (pass.cluster.clone(), certificates::observe(&pass, &cluster).await.unwrap().tls);
+    let key = pass.cluster.clone();
+    let tls = certificates::observe(&pass, &cluster).await.unwrap().tls;
     let mut found = observe::objects(&context.caches, &cluster, now);
     assert_eq!((found.hosts.len(), tls.is_some()), (3, true));
     observe::query_data_plane(&context.connections, &key, tls, &mut found).await;
@@ -83,7 +85,8 @@ fn is_valid_for(server: &ApiServer, name: &str) -> bool {
 
 #[tokio::test]
 async fn the_certificate_follows_the_declared_names_and_the_load_balancer() {
-    let (server, now) = (ApiServer::default(), Timestamp::now());
+    let server = ApiServer::default();
+    let now = Timestamp::now();
     let mut cluster = secure();
     cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
     reconcile_at(&cluster, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
@@ -120,7 +123,8 @@ async fn the_certificate_follows_the_declared_names_and_the_load_balancer() {
 /// loaded the previous one, and Kubernetes updates the files of the pods at once.
 #[tokio::test]
 async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
-    let (server, other) = (ApiServer::default(), ApiServer::default());
+    let server = ApiServer::default();
+    let other = ApiServer::default();
     let start = Timestamp::from_second(1_780_000_000).unwrap();
     let elsewhere = context(&other, Vec::new(), Vec::new());
     reconcile_at(&secure(), &elsewhere, start).await.unwrap();
@@ -144,7 +148,8 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
         "name": "kv-a-0-0", "namespace": "shop", "labels": { "app.kubernetes.io/instance": "kv" },
     } });
     let pod: Pod = serde_json::from_value(pod).unwrap();
-    let (mut now, mut checksums) = (start, Vec::new());
+    let mut now = start;
+    let mut checksums = Vec::new();
     for expected in [&old, &new] {
         // The second time, the nodes have not loaded the certificates yet.
         for seconds in [1, 3_600] {

@@ -125,7 +125,8 @@ fn an_image_change_that_reached_some_pools_is_rolled_back_in_all() {
     let mut resource = resource(3);
     resource.spec.pools.push(Pool::new("b", 3));
     let mut recorded = |version: &str| {
-        let (image, version) = (Some("trilith-node:2".to_owned()), Some(version.to_owned()));
+        let image = Some("trilith-node:2".to_owned());
+        let version = Some(version.to_owned());
         resource.status = Some(KVClusterStatus { image, version, ..KVClusterStatus::default() });
         recorded_image(&resource, &found)
     };

@@ -111,7 +111,8 @@ fn a_scale_down_is_cancelled_after_any_of_its_steps() {
         world.intent.pools[0].replicas = 5;
         world.run(80);
         assert!(world.view().nodes.values().all(|node| node.state == NodeState::Serving && node.alive));
-        let (pods, claims) = (world.observed.pods.len(), world.observed.claims.len());
+        let pods = world.observed.pods.len();
+        let claims = world.observed.claims.len();
         assert_eq!((world.view().nodes.len(), pods, claims), (5, 5, 5), "after {after}");
     }
 }

@@ -73,7 +73,8 @@ fn a_restore_starts_once_when_all_nodes_have_joined() {
 
 #[test]
 fn other_data_than_the_newest_needs_a_confirmation_for_this_cluster() {
-    let (this, earlier) = (intent(3).uid.to_string(), EARLIER.to_string());
+    let this = intent(3).uid.to_string();
+    let earlier = EARLIER.to_string();
     let error = || Predecessor::Error("no response".to_owned());
     let mut world = World::settled(3);
     world.view_mut().tables.clear();

@@ -282,7 +282,8 @@ fn missing_replicas_are_added_so_that_a_pod_can_restart() {
         "partition 1 of orders: a new replica on kv-a-1-0",
     );
     let plan = world.plan().to_string();
-    let (restart, moves) = (plan.find("restart kv-a"), plan.find("start 1 move:"));
+    let restart = plan.find("restart kv-a");
+    let moves = plan.find("start 1 move:");
     assert!(restart.is_some() && moves > restart, "the moves start even if the restart is blocked: {plan}");
 }
 

@@ -68,7 +68,8 @@ impl World {
     /// Adds a table whose bytes and operations are spread evenly.
     pub fn add_table(&mut self, partitions: u16, bytes: u64, demand: Rate) -> TableId {
         let map = &self.cluster.map;
-        let (table, first) = (TableId(map.tables.len() as u32 + 1), map.partitions.len());
+        let table = TableId(map.tables.len() as u32 + 1);
+        let first = map.partitions.len();
         assert!(map.partitions.keys().all(|id| id.0 <= first as u64), "add tables before any split");
         self.cluster.add_table(&format!("t{}", table.0), partitions, 3);
         let added = self.cluster.map.partitions.values_mut().skip(first);
@@ -102,7 +103,9 @@ impl World {
                 partitions.map(|partition| (partition.id, self.bytes_of(partition))).collect();
             let loads = self.measure();
             let TestCluster { map, leaders, policy } = &self.cluster;
-            let (limits, busy, may_reshard) = (&self.limits, &BTreeSet::new(), self.may_reshard);
+            let limits = &self.limits;
+            let busy = &BTreeSet::new();
+            let may_reshard = self.may_reshard;
             let cluster = Cluster { map, leaders, policy, loads: &loads, limits, busy, may_reshard };
             self.last_plan = self.rebalancer.plan(&cluster, self.now_ms);
             self.execute(&self.last_plan.clone(), &mut changes);

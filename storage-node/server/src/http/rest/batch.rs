@@ -205,7 +205,9 @@ fn parse_operations(body: &[u8], ttl_ms: u64, max_operations: usize) -> Result<V
         let Members(pairs) = values::read_json(body)?;
         let put = |(key, value): (String, &RawValue)| {
             let stored = values::store(value, None)?;
-            let (key, value, content) = (key.into(), stored.bytes, stored.content.into());
+            let key = key.into();
+            let value = stored.bytes;
+            let content = stored.content.into();
             Ok::<_, Problem>(OperationKind::Put(PutRequest {
                 key,
                 value,
@@ -254,7 +256,8 @@ impl OperationInput<'_> {
             OperationType::Put => {
                 let value = self.value.ok_or_else(|| Problem::invalid("a put needs a value"))?;
                 let stored = values::store(value, self.encoding)?;
-                let (value, content) = (stored.bytes, stored.content.into());
+                let value = stored.bytes;
+                let content = stored.content.into();
                 let ttl_ms = self.ttl.map(values::ttl_ms).transpose()?.unwrap_or(ttl_ms);
                 Ok(OperationKind::Put(PutRequest {
                     key,
@@ -355,7 +358,8 @@ impl PendingResult {
                 None => self.rejected(&Problem::no_such_key()),
                 Some(item) => {
                     let shown = values::item_view(&item, true);
-                    let (version, ttl) = (Some(shown.version), shown.ttl);
+                    let version = Some(shown.version);
+                    let ttl = shown.ttl;
                     BatchResult { value: shown.value, encoding: shown.encoding, version, ttl, ..done }
                 }
             },
@@ -426,7 +430,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
             }
 
             fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Members<'a>, M::Error> {
-                let (mut pairs, mut names) = (Vec::new(), std::collections::HashSet::new());
+                let mut pairs = Vec::new();
+                let mut names = std::collections::HashSet::new();
                 while let Some((key, value)) = map.next_entry::<String, &RawValue>()? {
                     if !names.insert(key.clone()) {
                         return Err(serde::de::Error::custom(format!("duplicate key {key:?}")));

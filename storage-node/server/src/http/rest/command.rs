@@ -78,7 +78,8 @@ async fn command(api: Api, request: Request) -> ApiResult {
     let retry = api.idempotency_keys().retry(&parts, &body)?;
     drop(body);
     api.member()?;
-    let (operations, context) = (api.shared.operations.with_caller(api.caller.clone()), api.context());
+    let operations = api.shared.operations.with_caller(api.caller.clone());
+    let context = api.context();
     let account = parts.extensions.get::<MemoryAccount>();
     let reserve = |bytes: usize| account.map_or(Ok(()), |account| account.grow(bytes));
     let request = CommandRequest { table, arguments, retry };

@@ -56,7 +56,8 @@ impl IdempotencyKeys {
             Some(Caller::User(login)) => login.name.as_str(),
             _ => "",
         };
-        let (key, request) = (digest(&[user.as_bytes(), key.as_bytes()]), fingerprint(parts, body));
+        let key = digest(&[user.as_bytes(), key.as_bytes()]);
+        let request = fingerprint(parts, body);
         self.remember(key, request, clock::now())?;
         let client = digest(&[&key, &request]);
         Ok(Some(Retry {
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_same_request_is_the_same_write_on_every_node() {
-        let (one, two) = (IdempotencyKeys::default(), IdempotencyKeys::default());
+        let one = IdempotencyKeys::default();
+        let two = IdempotencyKeys::default();
         let first = retry(&one, "k1", "/api/v1/kv/a", "1").unwrap();
         assert_eq!(first.client.len(), 16);
         assert_eq!(retry(&one, "k1", "/api/v1/kv/a", "1"), Ok(first.clone()));
@@ -156,7 +158,8 @@ mod tests {
 
     #[test]
     fn the_number_of_remembered_keys_is_limited() {
-        let (seen, now) = (IdempotencyKeys::default(), clock::now());
+        let seen = IdempotencyKeys::default();
+        let now = clock::now();
         for at in 0..2 * MAX_KEYS {
             seen.remember(digest(&[&at.to_be_bytes()]), [0; 32], now).unwrap();
         }

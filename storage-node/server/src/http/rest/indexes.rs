@@ -198,7 +198,8 @@ async fn describe(api: Api, request: Request) -> ApiResult {
     let (parts, _) = request.into_parts();
     Query::parse(&parts, &[])?;
     let path = url::full_path(&parts);
-    let (table, index) = (url::table_in(path)?, index_in(path)?);
+    let table = url::table_in(path)?;
+    let index = index_in(path)?;
     json(StatusCode::OK, &find_index(&api, table, &index).await?)
 }
 
@@ -217,7 +218,8 @@ async fn declare(api: Api, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
     Query::parse(&parts, &[])?;
     let path = url::full_path(&parts);
-    let (table, name) = (url::table_in(path)?, index_in(path)?);
+    let table = url::table_in(path)?;
+    let name = index_in(path)?;
     Media::require_json(&parts.headers)?;
     let body = body::read(&parts, body, MAX_ADMIN_BODY_BYTES).await?;
     let IndexInput { path, r#type, unique, sparse } = values::read_json(&body)?;
@@ -241,7 +243,8 @@ async fn drop_index(api: Api, request: Request) -> ApiResult {
     let (parts, _) = request.into_parts();
     Query::parse(&parts, &[])?;
     let path = url::full_path(&parts);
-    let (table, name) = (url::table_in(path)?, index_in(path)?);
+    let table = url::table_in(path)?;
+    let name = index_in(path)?;
     find_index(&api, table.clone(), &name).await?;
     let alter = AlterTableRequest { name: table, drop_indexes: vec![name], ..AlterTableRequest::default() };
     api.admin(alter).await?;
@@ -275,7 +278,8 @@ const PARAMETERS: [&str; 14] = [
 
 fn parse_query(query: &Query, table: String, index: String) -> Result<QueryRequest, Problem> {
     let limit = query.limit("items", "the largest page")?;
-    let (from, to) = (query.text("from")?, query.text("to")?);
+    let from = query.text("from")?;
+    let to = query.text("to")?;
     let range = (from.is_some() || to.is_some()).then_some(Which::Range(IndexRange { from, to }));
     let values = |text: String| IndexValues { values: text.split(',').map(str::to_owned).collect() };
     let conditions = [

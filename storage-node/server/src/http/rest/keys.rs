@@ -184,7 +184,8 @@ async fn delete_by_query(api: Api, request: Request) -> ApiResult {
 }
 
 async fn get(api: &Api, parts: &Parts, key: Bytes, query: &Query) -> ApiResult {
-    let (stale, paths) = (query.flag("stale")?, query.texts("path")?);
+    let stale = query.flag("stale")?;
+    let paths = query.texts("path")?;
     let by_path = !paths.is_empty();
     let conditions = Conditions::from_headers(&parts.headers)?;
     let table = url::table_in(url::full_path(parts))?;

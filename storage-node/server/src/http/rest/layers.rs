@@ -58,7 +58,8 @@ async fn with_request_id(mut request: Request, next: Next) -> Response {
         HeaderValue::from_str(&random).unwrap_or(HeaderValue::from_static("none"))
     });
     request.headers_mut().insert(REQUEST_ID, id.clone());
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     let mut response = next.run(request).await;
     if response.status().is_server_error() {
         tracing::warn!(id = ?id, %method, path, status = response.status().as_u16(), "an HTTP request failed");

@@ -156,12 +156,15 @@ fn parse_filter(query: &Query) -> Result<Option<Which>, Problem> {
         (Some(_), Some(_)) => return Err(Problem::invalid("give either key or key64, not both")),
         (key, key64) => key.or(key64),
     };
-    let (prefix, start, end) = (query.bytes("prefix"), query.bytes("startKey"), query.bytes("endKey"));
+    let prefix = query.bytes("prefix");
+    let start = query.bytes("startKey");
+    let end = query.bytes("endKey");
     match (key, prefix, start.is_some() || end.is_some()) {
         (Some(key), None, false) => Ok(Some(Which::Key(key))),
         (None, Some(prefix), false) => Ok(Some(Which::Prefix(prefix))),
         (None, None, true) => {
-            let (start, end) = (start.unwrap_or_default(), end.unwrap_or_default());
+            let start = start.unwrap_or_default();
+            let end = end.unwrap_or_default();
             Ok(Some(Which::Range(KeyRange { start, end })))
         }
         (None, None, false) => Ok(None),
@@ -246,7 +249,8 @@ fn change_view(event: &Event, values: bool) -> ChangeView {
 fn sse_event(name: &str, id: Option<Bytes>, data: &impl Serialize) -> Bytes {
     let id = id.map(|id| format!("id: {}\n", BASE64_URL.encode(id))).unwrap_or_default();
     let mut event = format!("event: {name}\n{id}data: ").into_bytes();
-    let (start, mut length) = (event.len(), Length(0));
+    let start = event.len();
+    let mut length = Length(0);
     // These types cannot fail to serialize.
     let _ = serde_json::to_writer(&mut length, data);
     event.reserve_exact(length.0 + 2);

@@ -80,7 +80,8 @@ fn no_command_allocates_much_more_than_its_request_is_charged() {
         };
         // The background tasks of the node run on the same thread, but rarely twice in a row.
         if let Some(real) = measure().and_then(|_| measure()) {
-            let (peak, total) = (real.bytes_max, real.bytes_total);
+            let peak = real.bytes_max;
+            let total = real.bytes_total;
             violations.push(format!("{}: peak {peak}, total {total}, charged {charged}", describe(&request)));
         }
     }

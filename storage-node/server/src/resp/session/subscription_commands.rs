@@ -54,7 +54,8 @@ impl Session {
         words: &[Bytes],
         kind: SubscriptionKind,
     ) -> Result<Reply, CommandError> {
-        let (operations, names) = (self.server.operations.clone(), rest(words, 1));
+        let operations = self.server.operations.clone();
+        let names = rest(words, 1);
         let table = Arc::clone(self.subscriptions.table().unwrap_or(&self.table));
         let [channels, patterns, shards] = self.subscriptions.counts();
         check_count("subscriptions", channels + patterns + shards + names.len(), MAX_SUBSCRIPTIONS)?;
@@ -154,7 +155,8 @@ impl Session {
         if names.is_empty() {
             return Ok(self.confirmation(command, kind, None));
         }
-        let (mut confirmations, mut changes_watch) = (Vec::with_capacity(names.len()), false);
+        let mut confirmations = Vec::with_capacity(names.len());
+        let mut changes_watch = false;
         for name in names {
             self.subscriptions.remove(kind, &name);
             changes_watch |= self
@@ -204,7 +206,8 @@ impl Session {
     ) -> BoxFuture<'static, Result<Reply, CommandError>> {
         let channel =
             PubSubChannel { table: self.table.to_string(), kind: kind.into(), name: channel.clone() };
-        let (operations, message) = (self.server.operations.clone(), message.clone());
+        let operations = self.server.operations.clone();
+        let message = message.clone();
         async move { publish(&operations, channel, message).await.map(Reply::length).map_err(CommandError::from) }
             .boxed()
     }
@@ -259,7 +262,8 @@ async fn parse_patterns(
 }
 
 async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Result<Reply, CommandError> {
-    let (subcommand, arguments) = (word(&words, 1), rest(&words, 2));
+    let subcommand = word(&words, 1);
+    let arguments = rest(&words, 2);
     let is_shard = is(subcommand, "SHARDCHANNELS") || is(subcommand, "SHARDNUMSUB");
     let kind = if is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
     let mut request = ListSubscriptionsRequest { table, kind: kind.into(), names: Vec::new(), pattern: None };
@@ -300,7 +304,8 @@ async fn count_subscribers(
 ) -> Result<BTreeMap<Bytes, u64>, CommandError> {
     let member = admit(operations, arguments).await?;
     let policy = operations.node().access.policy();
-    let (table, has_patterns) = (request.table.clone(), request.kind() == SubscriptionKind::Pattern);
+    let table = request.table.clone();
+    let has_patterns = request.kind() == SubscriptionKind::Pattern;
     let mut counts = BTreeMap::<Bytes, u64>::new();
     let mut responses = member.ask_nodes(member.node_ids(), request).boxed();
     while let Some((_, response)) = responses.next().await {

@@ -157,7 +157,9 @@ mod tests {
 
     #[test]
     fn a_queue_ends_at_its_own_limit_or_at_that_of_all_connections() {
-        let (subscription, channel, payload) = (Bytes::new(), Bytes::new(), Bytes::from(vec![0; 1 << 20]));
+        let subscription = Bytes::new();
+        let channel = Bytes::new();
+        let payload = Bytes::from(vec![0; 1 << 20]);
         let message = Message { kind: SubscriptionKind::Channel, subscription, channel, payload };
         // One user gets three quarters of the pool.
         for (max_bytes, expected) in [(1 << 30, 32), (4 << 20, 3)] {

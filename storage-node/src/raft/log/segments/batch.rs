@@ -109,7 +109,8 @@ pub fn holds_later(bytes: &[u8], secret: u64, number: u64) -> bool {
 
 fn head(bytes: &[u8]) -> Option<(u64, u32, Batch<'_>)> {
     let mut head = bytes.get(4..HEAD)?;
-    let (length, number) = (head.get_u32_le(), head.get_u64_le());
+    let length = head.get_u32_le();
+    let number = head.get_u64_le();
     let records = bytes.get(HEAD..HEAD.checked_add(length as usize)?)?;
     Some((number, length, Batch { records, length: (HEAD + records.len()).next_multiple_of(ALIGNMENT) }))
 }
@@ -239,11 +240,13 @@ mod tests {
     use crate::raft::type_config::{Entry, EntryData, LogId, TypeConfig, Vote};
 
     fn every_kind() -> Vec<Record> {
-        let (replica, log_id) = (ReplicaId(7), LogId::new_term_index(3, 4));
+        let replica = ReplicaId(7);
+        let log_id = LogId::new_term_index(3, 4);
         let payload = EntryPayload::Normal(EntryData(Bytes::from_static(b"commands")));
         let entries = vec![Entry::new(log_id, payload), Entry::new(log_id, EntryPayload::Blank)];
         let vote = Vote { leader_id: LeaderIdOf::<TypeConfig> { term: 7, voted_for: 9 }, committed: true };
-        let (group, bootstrap) = (PartitionId(2), Bytes::from_static(b"bootstrap"));
+        let group = PartitionId(2);
+        let bootstrap = Bytes::from_static(b"bootstrap");
         vec![
             Record::Append { replica, entries },
             Record::Vote { replica, vote },

@@ -102,7 +102,8 @@ impl Files {
     /// Starts to prepare the next file, unless one is ready.
     fn prepare(&mut self, length: u64) -> io::Result<()> {
         if self.free.is_empty() && self.next.is_none() {
-            let (path, length) = (self.folder.join(UNFINISHED), self.length_after(length));
+            let path = self.folder.join(UNFINISHED);
+            let length = self.length_after(length);
             let (tell, done) = mpsc::channel();
             let work = move || drop(tell.send(fill(&path, length)));
             self.next = Some(Preparation { thread: threads::spawn("log-segment", work)?, done });

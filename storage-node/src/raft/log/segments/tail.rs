@@ -128,7 +128,8 @@ impl Tail {
         replicas: &BTreeSet<ReplicaId>,
         max_bytes: usize,
     ) -> CheckpointStep {
-        let (mut debt, mut bytes) = (CheckpointStep::default(), 0);
+        let mut debt = CheckpointStep::default();
+        let mut bytes = 0;
         for id in replicas {
             let Some(replica) = self.replicas.get(id) else { continue };
             let due = replica.entries.iter().take_while(|(of, _)| *of <= segment);

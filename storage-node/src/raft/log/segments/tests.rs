@@ -34,7 +34,8 @@ fn append(replica: ReplicaId, term: u64, indexes: Range<u64>, size: usize) -> Re
 }
 
 fn record(replica: ReplicaId) -> Record {
-    let (group, bootstrap) = (PartitionId(replica.0 * 10), Bytes::from_static(b"birth"));
+    let group = PartitionId(replica.0 * 10);
+    let bootstrap = Bytes::from_static(b"birth");
     Record::Replica(ReplicaRecord { group, replica, bootstrap, state: ReplicaState::Alive })
 }
 

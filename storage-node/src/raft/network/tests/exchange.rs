@@ -80,7 +80,8 @@ impl Endpoint for Recorder {
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>> {
-        let (permits, commit_indexes) = (Arc::clone(&self.permits), Arc::clone(&self.commit_indexes));
+        let permits = Arc::clone(&self.permits);
+        let commit_indexes = Arc::clone(&self.commit_indexes);
         let counted = DropCounter(Arc::clone(&self.streams_ended));
         input
             .then(move |append| {
@@ -166,7 +167,8 @@ async fn results(
 #[tokio::test]
 async fn appends_are_pipelined_in_order_and_share_frames() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let recorder = Arc::new(Recorder::default());
     second.add_replica(1, 2, recorder.clone());
     let mut network = network_to_second(&first, 1).await;
@@ -184,7 +186,8 @@ async fn appends_are_pipelined_in_order_and_share_frames() {
 #[tokio::test]
 async fn a_large_append_waits_for_that_of_another_group_and_a_small_one_does_not() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let slow = Arc::new(Recorder { permits: Arc::new(Semaphore::new(0)), ..Recorder::default() });
     let fast = Arc::new(Recorder::default());
     for (group, recorder) in [(1, &slow), (2, &fast), (3, &fast)] {
@@ -205,7 +208,8 @@ async fn a_large_append_waits_for_that_of_another_group_and_a_small_one_does_not
 #[tokio::test]
 async fn a_commit_index_is_sent_with_the_next_append() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     second.add_replica(1, 2, Arc::new(Recorder::default()));
     let mut network = network_to_second(&first, 1).await;
     let (send, input) = tokio::sync::mpsc::channel(10);
@@ -234,7 +238,8 @@ async fn a_commit_index_is_sent_with_the_next_append() {
 #[tokio::test]
 async fn followers_commit_no_more_than_their_leader_has_applied() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let recorder = Arc::new(Recorder::default());
     second.add_replica(1, 2, recorder.clone());
     let id = |index| Some(LogId::new_term_index(1, index));
@@ -267,7 +272,8 @@ async fn followers_commit_no_more_than_their_leader_has_applied() {
 #[tokio::test]
 async fn appends_larger_than_a_message_arrive() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     second.add_replica(1, 2, Arc::new(Recorder::default()));
     let mut large = append(0, 16 << 20);
     large.entries.extend((1..4).flat_map(|index| append(index, 9 << 20).entries));
@@ -279,7 +285,8 @@ async fn appends_larger_than_a_message_arrive() {
 #[tokio::test]
 async fn a_slow_replica_does_not_delay_others() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let slow = Arc::new(Recorder { permits: Arc::new(Semaphore::new(0)), ..Recorder::default() });
     second.add_replica(1, 2, slow.clone());
     second.add_replica(2, 2, Arc::new(Recorder::default()));
@@ -301,7 +308,8 @@ async fn a_slow_replica_does_not_delay_others() {
 async fn a_pipeline_without_responses_ends_with_an_error() {
     super::simulated::begin();
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     second.add_replica(
         1,
         2,
@@ -318,7 +326,8 @@ async fn a_pipeline_without_responses_ends_with_an_error() {
 #[tokio::test]
 async fn requests_fail_with_their_connection_which_is_then_reopened() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let recorder = Arc::new(Recorder { permits: Arc::new(Semaphore::new(0)), ..Recorder::default() });
     second.add_replica(1, 2, recorder.clone());
     let mut network = network_to_second(&first, 1).await;
@@ -336,7 +345,8 @@ async fn requests_fail_with_their_connection_which_is_then_reopened() {
 #[tokio::test]
 async fn raft_messages_of_removed_nodes_are_rejected_also_on_open_streams() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let recorder = Arc::new(Recorder::default());
     second.add_replica(1, 2, recorder.clone());
     let mut network = network_to_second(&first, 1).await;
@@ -405,7 +415,8 @@ async fn a_stream_may_end_without_an_append_while_the_peer_becomes_reachable() {
 #[tokio::test]
 async fn heartbeats_and_votes_use_the_control_connection() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let recorder = Arc::new(Recorder::default());
     second.add_replica(1, 2, recorder.clone());
     let place = ReplicaLocation { node: second.id };
@@ -427,7 +438,8 @@ async fn heartbeats_and_votes_use_the_control_connection() {
 #[tokio::test]
 async fn requests_to_a_missing_replica_are_rejected() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, _second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let _second = Node::start(2, &book).await;
     let mut network = network_to_second(&first, 1).await;
     let answers = results(&mut network, vec![append(0, 1)]).await;
     assert!(
@@ -492,7 +504,8 @@ async fn a_node_with_another_protocol_is_rejected_with_the_reason() {
 #[tokio::test]
 async fn a_silent_connection_does_not_delay_others() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let address = book.0.lock().get(&second.id).cloned().unwrap();
     let _silent = tokio::net::TcpStream::connect(address).await.unwrap();
     let answered = first.peers.forward(second.id, get("k", DEADLINE)).await;
@@ -502,7 +515,8 @@ async fn a_silent_connection_does_not_delay_others() {
 #[tokio::test]
 async fn forwarded_operations_have_a_result_or_a_clear_error() {
     let book = Arc::new(TestAddressBook::default());
-    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let first = Node::start(1, &book).await;
+    let second = Node::start(2, &book).await;
     let keys: Vec<String> = (0..200).map(|number| format!("key {number}")).collect();
     let asked = keys.iter().map(|key| first.peers.forward(second.id, get(key, DEADLINE)));
     let answers = futures::future::join_all(asked).await;

@@ -103,7 +103,8 @@ impl Node {
         let disk = Arc::new(DiskMonitor::new(folder.path(), 0).unwrap());
         let scratch = Arc::new(Scratch::open(folder.path().join("scratch"), disk).unwrap());
         let throttle = Arc::new(SnapshotThrottle::new(0));
-        let (sent, received) = (Arc::new(Counters::default()), Arc::new(Counters::default()));
+        let sent = Arc::new(Counters::default());
+        let received = Arc::new(Counters::default());
         let settings = PeerSettings::default();
         let addresses = Arc::clone(book) as Arc<dyn AddressBook>;
         let peers =

@@ -57,7 +57,8 @@ impl Replica {
 
 /// Starts three nodes with one replica each. Also returns the number of the leader.
 pub async fn group_of_three(book: &Arc<TestAddressBook>) -> (Vec<Node>, Vec<Replica>, u64) {
-    let (mut nodes, mut replicas) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut replicas = Vec::new();
     for number in 1..=3 {
         let node = Node::start(number, book).await;
         replicas.push(Replica::start(&node, number, MemoryLog::default(), VoteGuard::none()).await);

@@ -90,7 +90,8 @@ async fn only_a_complete_and_undamaged_snapshot_is_installed() {
 #[tokio::test]
 async fn a_snapshot_can_be_rejected_or_cancelled() {
     let book = Arc::new(TestAddressBook::default());
-    let (sender, receiver) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let sender = Node::start(1, &book).await;
+    let receiver = Node::start(2, &book).await;
     let mut factory = sender.peers.factory(PartitionId(1), ReplicaId(1), all_applied());
     let place = ReplicaLocation { node: node_id(2) };
     let mut network = factory.new_snapshot_client(2, &place).await;

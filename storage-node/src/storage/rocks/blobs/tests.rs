@@ -42,7 +42,8 @@ fn write(state: &RocksState, bucket: u16, numbers: impl Iterator<Item = usize>, 
 
 #[test]
 fn the_size_of_a_bucket_counts_its_own_blobs() {
-    let (folder, options) = (TempDir::new().unwrap(), RocksStateOptions::default());
+    let folder = TempDir::new().unwrap();
+    let options = RocksStateOptions::default();
     let expected = [(0, 10, 1 << 20), (1, 500, 5 << 10), (2, 5_000, 200)];
     let state = open(&folder, &options);
     for (bucket, count, bytes) in expected {
@@ -53,7 +54,8 @@ fn the_size_of_a_bucket_counts_its_own_blobs() {
     let state = open(&folder, &options);
     for (bucket, count, bytes) in expected {
         let range = keys::data_of(TABLE, BucketRange { first: Bucket(bucket), last: Bucket(bucket) });
-        let (found, written) = (state.approximate_bytes(&[range]) as usize, count * bytes);
+        let found = state.approximate_bytes(&[range]) as usize;
+        let written = count * bytes;
         assert!(found.abs_diff(written) < written / 5, "bucket {bucket} has {found} of {written} bytes");
     }
 }
@@ -94,7 +96,8 @@ fn blob_files_are_rewritten_only_while_they_have_much_garbage() {
 fn a_damaged_blob_file_is_found_by_a_read_and_by_its_verification() {
     let opened = OpenedKey::create(&UserKeys::parse(&[b'k'; 64]).unwrap()).unwrap();
     for cipher in [None, Some(opened.cipher)] {
-        let (folder, options) = (TempDir::new().unwrap(), RocksStateOptions { cipher, ..Default::default() });
+        let folder = TempDir::new().unwrap();
+        let options = RocksStateOptions { cipher, ..Default::default() };
         let state = open(&folder, &options);
         (0..2).for_each(|bucket| write(&state, bucket, 0..1, 10_000));
         let files = state.list().unwrap();

@@ -27,7 +27,8 @@ fn range(table: TableId) -> KeyRange {
 }
 
 fn count(state: &dyn StateView, table: TableId) -> StateResult<usize> {
-    let (mut iterator, mut count) = (state.iterate(&range(table), false)?, 0);
+    let mut iterator = state.iterate(&range(table), false)?;
+    let mut count = 0;
     while iterator.current().is_some() {
         count += 1;
         iterator.advance()?;
@@ -38,9 +39,11 @@ fn count(state: &dyn StateView, table: TableId) -> StateResult<usize> {
 impl Fixture {
     /// A state with one ingested file for each table.
     fn new(cipher: Option<Cipher>) -> Self {
-        let (folder, options) = (TempDir::new().unwrap(), RocksStateOptions { cipher, ..Default::default() });
+        let folder = TempDir::new().unwrap();
+        let options = RocksStateOptions { cipher, ..Default::default() };
         let open = |name| RocksState::open(&folder.path().join(name), options.clone()).unwrap();
-        let (source, state) = (open("source"), open("state"));
+        let source = open("source");
+        let state = open("state");
         for table in TABLES {
             let mut changes = Changes::default();
             for number in 0..ITEMS {
@@ -60,7 +63,8 @@ impl Fixture {
 
     fn flip(&self, file: &StateFile, offset: u64) {
         let path = self.folder.path().join(format!("state/{:06}.sst", file.number));
-        let (file, mut byte) = (fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
+        let file = fs::File::options().read(true).write(true).open(path).unwrap();
+        let mut byte = [0];
         file.read_exact_at(&mut byte, offset).unwrap();
         file.write_all_at(&[!byte[0]], offset).unwrap();
     }
@@ -71,7 +75,8 @@ fn a_flipped_byte_is_found_in_any_block_although_the_block_is_cached() {
     let key = OpenedKey::create(&UserKeys::parse(&[b'k'; 64]).unwrap()).unwrap();
     for cipher in [None, Some(key.cipher)] {
         let fixture = Fixture::new(cipher);
-        let (state, file) = (&fixture.state, fixture.file_of(TABLES[1]));
+        let state = &fixture.state;
+        let file = fixture.file_of(TABLES[1]);
         assert_eq!(count(&**state, TABLES[1]).unwrap(), ITEMS);
         // Data blocks, and the blocks after them: filter, index, range deletions and properties.
         let tail = (file.bytes - 3_000..file.bytes - 100).step_by(50);
@@ -88,7 +93,8 @@ fn a_flipped_byte_is_found_in_any_block_although_the_block_is_cached() {
 #[test]
 fn a_damaged_file_is_removed_from_an_open_database() {
     let fixture = Fixture::new(None);
-    let (state, file) = (&fixture.state, fixture.file_of(TABLES[1]));
+    let state = &fixture.state;
+    let file = fixture.file_of(TABLES[1]);
     fixture.flip(&file, file.bytes / 2);
     let before = state.pin();
     assert!(count(&**state, TABLES[1]).unwrap_err().is_damage());
@@ -116,7 +122,8 @@ fn a_damaged_file_is_removed_from_an_open_database() {
 #[test]
 fn a_compaction_that_reads_a_damaged_file_causes_a_restart() {
     let fixture = Fixture::new(None);
-    let (state, file) = (&fixture.state, fixture.file_of(TABLES[1]));
+    let state = &fixture.state;
+    let file = fixture.file_of(TABLES[1]);
     fixture.flip(&file, file.bytes / 2);
     state.rewrite_range(&range(TABLES[1])).unwrap_err();
     let mut changes = Changes::default();
@@ -129,7 +136,8 @@ fn a_compaction_that_reads_a_damaged_file_causes_a_restart() {
 #[test]
 fn a_missing_file_is_damage() {
     let fixture = Fixture::new(None);
-    let (state, file) = (&fixture.state, fixture.file_of(TABLES[1]));
+    let state = &fixture.state;
+    let file = fixture.file_of(TABLES[1]);
     fs::remove_file(fixture.folder.path().join(format!("state/{:06}.sst", file.number))).unwrap();
     assert!(state.verify(&file).unwrap_err().is_damage());
     assert!(state.checkpoint(&fixture.folder.path().join("checkpoint")).unwrap_err().is_damage());

@@ -104,7 +104,8 @@ fn automatic_splits_need_room() {
     let due = |state: &MetaState| {
         let large = state.map().partitions.values().map(|partition| {
             let BucketRange { first, last } = partition.buckets;
-            let (first_bucket, last_bucket) = (first.0.into(), last.0.into());
+            let first_bucket = first.0.into();
+            let last_bucket = last.0.into();
             let descriptor = Some(Descriptor { first_bucket, last_bucket, ..Descriptor::default() });
             let id = partition.id.0;
             GroupReport { approximate_bytes: 1 << 40, descriptor, ..group(id, id, &[id], &[]) }
@@ -162,7 +163,8 @@ fn existing_replicas_moves_drains_repairs_and_merges_are_never_rejected() {
         to: node(4),
     };
     let id = start_move(&mut state, replace(1, replica)).0;
-    let (from, to) = (MoveStage::Queued.into(), MoveStage::CatchingUp.into());
+    let from = MoveStage::Queued.into();
+    let to = MoveStage::CatchingUp.into();
     must(&mut state, Command::AdvanceMove(AdvanceMove { id, from, to, ..AdvanceMove::default() }));
     must(&mut state, node_state(1, StateMessage::Draining));
     let replica = state.map().partitions[&PartitionId(2)].replica_on(node(1)).unwrap().id;

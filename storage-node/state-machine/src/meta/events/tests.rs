@@ -91,7 +91,8 @@ fn a_drain_is_one_event_that_counts_its_moves() {
             MoveStage::Done,
         ];
         for step in stages.windows(2) {
-            let (from, to) = (step[0].into(), step[1].into());
+            let from = step[0].into();
+            let to = step[1].into();
             let ending = MoveStage::Done.into();
             run(
                 &mut state,

@@ -32,7 +32,9 @@ fn carry_out(state: &mut MetaState) {
     for (from, to) in
         [(Queued, CatchingUp), (CatchingUp, Switching), (Switching, CleaningUp), (CleaningUp, Done)]
     {
-        let (from, to, ending) = (from.into(), to.into(), Done.into());
+        let from = from.into();
+        let to = to.into();
+        let ending = Done.into();
         let advance = proto::v1::AdvanceMove { id, from, to, ending, ..proto::v1::AdvanceMove::default() };
         must(state, Command::AdvanceMove(advance));
     }
@@ -59,7 +61,8 @@ fn drive(state: &mut MetaState) -> bool {
             let voters: Vec<u64> = partition.replicas.iter().map(|replica| replica.id.0).collect();
             group(partition.id.0, voters[0], &voters, &[])
         };
-        let (below, above) = (report(&lower), report(upper));
+        let below = report(&lower);
+        let above = report(upper);
         let pair = Pair { lower: (&lower, Some(&below)), upper: (upper, Some(&above)) };
         let id = upper.id.0;
         match (join.stage, gather(state, pair, &alive, 10)) {
@@ -176,8 +179,9 @@ fn a_merge_can_be_aborted_only_until_the_partition_is_absorbed() {
     assert!(back.next_epoch(PartitionId(2)) > thawed, "delayed requests have no effect");
     assert!(back.reshaping().is_empty());
     let freeze = |of: &MetaState| {
-        let (from, to, epoch) =
-            (Stage::Gathering.into(), Stage::Freezing.into(), of.next_epoch(PartitionId(2)).0);
+        let from = Stage::Gathering.into();
+        let to = Stage::Freezing.into();
+        let epoch = of.next_epoch(PartitionId(2)).0;
         Command::AdvanceMerge(AdvanceMerge { source: 2, from, to, epoch, log_index: 0 })
     };
     must(&mut back, start(1, 2));
@@ -273,7 +277,8 @@ fn a_leader_transfer_fails_once_its_partition_was_absorbed() {
             state.map().partitions[&PartitionId(2)].voters().map(|voter| voter.id.0).collect();
         let report = group(2, voters[0], &voters, &[]);
         let step = |state: &MetaState| {
-            let (alive, gone) = (all(state), BTreeSet::new());
+            let alive = all(state);
+            let gone = BTreeSet::new();
             let observed = MoveObservation { group: Some(&report), alive: &alive, gone: &gone, attempts: 0 };
             let record = state.move_record(id).unwrap();
             next_step(state, record, &observed, &MovePolicy::default()).to_command(record)
@@ -313,7 +318,9 @@ fn a_merge_waits_while_a_replica_is_being_moved_for_it() {
     }
     let id = start_move(&mut state, gathering_move).0;
     assert!(matches!(next(&state), GatherStep::Wait(_)), "the move is queued");
-    let (from, to, ending) = (MoveStage::Queued.into(), MoveStage::CatchingUp.into(), MoveStage::Done.into());
+    let from = MoveStage::Queued.into();
+    let to = MoveStage::CatchingUp.into();
+    let ending = MoveStage::Done.into();
     let begin = proto::v1::AdvanceMove { id, from, to, ending, detail: String::new() };
     must(&mut state, Command::AdvanceMove(begin));
     assert!(matches!(next(&state), GatherStep::Wait(_)), "the move has started");
@@ -336,7 +343,8 @@ fn a_merge_waits_for_lagging_replicas_and_is_aborted_if_impossible() {
             }
             report
         };
-        let (lower, upper) = (report(1), report(2));
+        let lower = report(1);
+        let upper = report(2);
         let pair = Pair { lower: (partition(1), Some(&lower)), upper: (partition(2), Some(&upper)) };
         gather(state, pair, alive, 10)
     };

@@ -363,7 +363,8 @@ fn a_leader_transfer_ends_on_any_new_leader_or_after_too_many_attempts() {
     world = world.driven().remove(0);
     assert_eq!(world.step(), Step::RequestLeader(LeaderStep::TransferTo(ReplicaId(3))));
     let ask = |world: &World, asked: u32, gone: &BTreeSet<NodeId>, known: bool| {
-        let (alive, report) = ((1..=6).map(node).collect(), world.group.report());
+        let alive = (1..=6).map(node).collect();
+        let report = world.group.report();
         let observed =
             MoveObservation { group: known.then_some(&report), alive: &alive, gone, attempts: asked };
         next_step(&world.state, world.record(), &observed, &MovePolicy::default())
@@ -383,7 +384,8 @@ fn a_leader_transfer_ends_on_any_new_leader_or_after_too_many_attempts() {
 fn a_move_waits_without_a_leader_and_fails_without_its_target() {
     let mut world = World::new(3, 2, &[], replace(1, 2, 4));
     world = world.driven().remove(0);
-    let (alive, report) = ((1..=6).map(node).collect(), world.group.report());
+    let alive = (1..=6).map(node).collect();
+    let report = world.group.report();
     let mut observed = MoveObservation { group: None, alive: &alive, gone: &BTreeSet::new(), attempts: 0 };
     let policy = MovePolicy::default();
     assert!(matches!(next_step(&world.state, world.record(), &observed, &policy), Step::Wait(_)));
@@ -425,7 +427,8 @@ fn a_node_takes_part_in_a_bounded_number_of_moves() {
 #[test]
 fn a_move_does_not_begin_without_a_leader_but_may_fail() {
     let mut world = World::new(3, 2, &[], replace(1, 2, 4));
-    let (alive, gone) = ((1..=6).map(node).collect(), BTreeSet::new());
+    let alive = (1..=6).map(node).collect();
+    let gone = BTreeSet::new();
     let observed = MoveObservation { group: None, alive: &alive, gone: &gone, attempts: 0 };
     let next = |world: &World| next_step(&world.state, world.record(), &observed, &MovePolicy::default());
     assert!(matches!(next(&world), Step::Wait(_)));

@@ -86,8 +86,10 @@ impl World {
         let empty = ReportRequest { sample: Some(sample), ..ReportRequest::default() };
         let mut reports: BTreeMap<_, _> = reporting.map(|node| (*node, empty.clone())).collect();
         for partition in self.state.map().partitions.values() {
-            let (table, buckets) = (partition.table.0, partition.buckets);
-            let (first_bucket, last_bucket) = (buckets.first.0.into(), buckets.last.0.into());
+            let table = partition.table.0;
+            let buckets = partition.buckets;
+            let first_bucket = buckets.first.0.into();
+            let last_bucket = buckets.last.0.into();
             let voters: Vec<u64> = partition.replicas.iter().map(|replica| replica.id.0).collect();
             for replica in &partition.replicas {
                 let Some(report) = reports.get_mut(&replica.node) else { continue };
@@ -131,7 +133,8 @@ impl World {
     }
 
     fn plan(&mut self) -> Plan {
-        let (mut rebalancer, started) = (std::mem::take(&mut self.rebalancer), Instant::now());
+        let mut rebalancer = std::mem::take(&mut self.rebalancer);
+        let started = Instant::now();
         let plan = plan(&mut rebalancer, &self.state, &self.observed(), true);
         (self.rebalancer, self.longest_plan) = (rebalancer, self.longest_plan.max(started.elapsed()));
         plan
@@ -351,7 +354,8 @@ fn measure_control_plane(world: &mut World) {
         times.sort_unstable();
         eprintln!("{what}: {:?}", times[4]);
     };
-    let (reports, alive) = (world.create_reports(), world.observed().alive());
+    let reports = world.create_reports();
+    let alive = world.observed().alive();
     let encoded: Vec<_> = reports.iter().map(|(node, report)| (*node, report.encode_to_vec())).collect();
     eprintln!("all reports: {} bytes", encoded.iter().map(|(_, bytes)| bytes.len()).sum::<usize>());
     let mut log = LeaderLog::for_term(1);
@@ -369,7 +373,8 @@ fn measure_control_plane(world: &mut World) {
     measure("status", &mut || drop(status(&world.state, &world.observed(), Vec::new(), &responder, None)));
     measure("publish the state", &mut || drop(world.state.clone()));
 
-    let (mut cache, full) = (MapCache::default(), world.state.changes_since(placement::Revision(0)));
+    let mut cache = MapCache::default();
+    let full = world.state.changes_since(placement::Revision(0));
     apply_changes(&mut cache, &full).unwrap();
     must(&mut world.state, Command::StartSplit(StartSplit { partition: 1, first_bucket: 1 }));
     let change = world.state.changes_since(cache.revision());

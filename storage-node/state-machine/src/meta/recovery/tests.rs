@@ -170,7 +170,9 @@ fn moves_end_and_their_new_voters_count() {
         [(MoveStage::Queued, MoveStage::CatchingUp), (MoveStage::CatchingUp, MoveStage::Switching)]
     {
         assert!(plan(&state, &[3, 4]).is_empty(), "the old voters keep their majority");
-        let (from, to, ending) = (from.into(), to.into(), MoveStage::Done.into());
+        let from = from.into();
+        let to = to.into();
+        let ending = MoveStage::Done.into();
         let advance = proto::v1::AdvanceMove { id: id.0, from, to, ending, detail: String::new() };
         must(&mut state, Command::AdvanceMove(advance));
     }
@@ -204,7 +206,8 @@ fn merged_partitions_continue_on_the_same_node() {
         must(&mut state, set_partitions(1));
         must(&mut state, Command::StartMerge(StartMerge { partition: 1, source: 2 }));
         if frozen {
-            let (from, to) = (Stage::Gathering.into(), Stage::Freezing.into());
+            let from = Stage::Gathering.into();
+            let to = Stage::Freezing.into();
             must(
                 &mut state,
                 Command::AdvanceMerge(AdvanceMerge { source: 2, from, to, log_index: 0, epoch: 0 }),

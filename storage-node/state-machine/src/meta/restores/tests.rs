@@ -65,7 +65,8 @@ fn observed(reports: &Reports) -> ObservedReports<'_> {
 
 #[test]
 fn nodes_find_a_restored_table_only_once_it_is_shown() {
-    let (mut state, mut map) = (cluster(3), MapCache::default());
+    let mut state = cluster(3);
+    let mut map = MapCache::default();
     must(&mut state, restore(7, STARTED_MS));
     assert_consistent(&state);
     for shown in [false, true] {

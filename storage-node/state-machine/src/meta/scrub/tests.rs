@@ -37,7 +37,8 @@ fn a_majority_must_be_equal_in_all_ranges() {
 
 #[test]
 fn nothing_is_repaired_if_a_bug_may_be_the_cause() {
-    let (one_differs, all_differ) = (agreement(&[[1, 9, 1]]), agreement(&[[1, 2, 3]]));
+    let one_differs = agreement(&[[1, 9, 1]]);
+    let all_differ = agreement(&[[1, 2, 3]]);
     let is_repaired = |scrub: &StoredScrub, at_ms| reason_not_to_repair(scrub, &one_differs, at_ms).is_none();
     let mut scrub = StoredScrub::default();
     start(&mut scrub, Vec::new(), 1);

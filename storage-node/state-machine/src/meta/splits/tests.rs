@@ -56,7 +56,8 @@ fn a_split_is_in_the_map_before_it_is_done_and_recorded_once() {
     let before = state.map().revision;
     must(&mut state, start(1, 20));
     let (_, pending) = state.active_splits().next().unwrap();
-    let (child, revision) = (pending.child, pending.revision);
+    let child = pending.child;
+    let revision = pending.revision;
     assert_eq!((child, revision), (PartitionId(2), Revision(before.0 + 1)));
     assert_eq!(revision, state.map().revision);
     let mut followed = crate::meta::MapCache::default();
@@ -68,7 +69,8 @@ fn a_split_is_in_the_map_before_it_is_done_and_recorded_once() {
     must(&mut state, record.clone());
     assert!(apply(&mut state, record).already);
     assert_eq!(bucket_ranges(&state), [(0, 19), (20, 63)]);
-    let (lower, upper) = (state.bootstrap(PartitionId(1)).unwrap(), state.bootstrap(child).unwrap());
+    let lower = state.bootstrap(PartitionId(1)).unwrap();
+    let upper = state.bootstrap(child).unwrap();
     assert_eq!((lower.epoch, lower.reshaped_at, lower.has_initial_state), (Epoch(2), 41, false));
     assert_eq!((upper.epoch, upper.reshaped_at, upper.has_initial_state), (Epoch(2), 0, true));
     let map = state.map();
@@ -123,7 +125,8 @@ proptest! {
                 2 => {
                     let mut active = state.active_splits();
                     let Some((partition, pending)) = active.next() else { continue };
-                    let (partition, child) = (partition.id.0, pending.child.0);
+                    let partition = partition.id.0;
+                    let child = pending.child.0;
                     drop(active);
                     Command::RecordSplit(RecordSplit { partition, child, log_index: u64::from(argument) })
                 }
@@ -155,7 +158,9 @@ fn the_number_of_partitions_changes_only_if_it_is_outside_of_the_limits() {
     let mut state = cluster(3);
     must(&mut state, table("orders", &[&[1, 2, 3][..]; 4]));
     let set = |min, max| {
-        let (name, partitions, max_partitions) = ("orders".to_owned(), Some(min), Some(max));
+        let name = "orders".to_owned();
+        let partitions = Some(min);
+        let max_partitions = Some(max);
         Command::AlterTable(AlterTableRequest {
             name,
             partitions,

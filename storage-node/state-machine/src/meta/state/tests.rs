@@ -268,13 +268,11 @@ fn a_step_can_only_be_taken_once_and_no_stage_can_be_skipped() {
     let mut state = cluster(4);
     must(&mut state, table("t", &[&[1, 2, 3]]));
     let id = start_move(&mut state, replace(1, 2, 1, 4));
-    let (queued, catching, switching, cleaning, done) = (
-        MoveStage::Queued,
-        MoveStage::CatchingUp,
-        MoveStage::Switching,
-        MoveStage::CleaningUp,
-        MoveStage::Done,
-    );
+    let queued = MoveStage::Queued;
+    let catching = MoveStage::CatchingUp;
+    let switching = MoveStage::Switching;
+    let cleaning = MoveStage::CleaningUp;
+    let done = MoveStage::Done;
     assert_eq!(rejected(&mut state, advance(id, queued, switching, done)), RejectionKind::MoveStage);
     must(&mut state, advance(id, queued, catching, done));
     assert_eq!(rejected(&mut state, advance(id, queued, catching, done)), RejectionKind::MoveStage);

@@ -111,7 +111,8 @@ impl Leader {
     }
 
     fn stored_tree_nodes(&self) -> usize {
-        let (mut records, mut tree_nodes) = (self.replica.engine().iterate(&keys::all(), false).unwrap(), 0);
+        let mut records = self.replica.engine().iterate(&keys::all(), false).unwrap();
+        let mut tree_nodes = 0;
         while let Some((key, _)) = records.current() {
             tree_nodes +=
                 usize::from(keys::table_of(key).unwrap().0 > 0 && keys::parse_tree_node(key).is_some());
@@ -201,7 +202,8 @@ fn no_way_of_replacing_a_collection_leaves_tree_nodes() {
 
 #[test]
 fn a_collection_that_is_recreated_within_an_entry_has_only_its_own_tree_nodes() {
-    let (mut it, mut other) = (leader(), leader());
+    let mut it = leader();
+    let mut other = leader();
     it.run(&large_push("l", 200));
     it.run(&format!("RPOP l; DEL l; {}", large_push("l", 20)));
     other.run(&large_push("l", 20));

@@ -84,9 +84,12 @@ impl Index {
         pending: &mut PendingChanges,
         view: &PartitionView<'_>,
     ) -> StateResult<Result<bool, String>> {
-        let (definition, record) = (&self.definition, &mut self.record);
+        let definition = &self.definition;
+        let record = &mut self.record;
         let table = view.descriptor.table;
-        let (mut items, mut bytes, before) = (0, 0, pending.bytes());
+        let mut items = 0;
+        let mut bytes = 0;
+        let before = pending.bytes();
         for bucket in view.descriptor.item_places().iter() {
             // After a split, the stored position may be before or after this partition's buckets.
             let number = u32::from(bucket.0);

@@ -18,7 +18,8 @@ const GROUP: PartitionId = PartitionId(4);
 const KEYS: [&str; 6] = ["a", "b", "{t}1", "{t}2", "{t}3", "{s}1"];
 
 fn index(id: u32, path: &str, kind: IndexType) -> IndexSettings {
-    let (name, path) = (format!("i{id}"), path.to_owned());
+    let name = format!("i{id}");
+    let path = path.to_owned();
     IndexSettings { id, name, path, r#type: kind.into(), unique: false, sparse: true }
 }
 
@@ -362,7 +363,8 @@ impl Proposer {
             Step::Put(key, value, ttl_ms) => {
                 // Some items expire.
                 let ttl_ms = if *ttl_ms > 15 { *ttl_ms } else { 0 };
-                let (key, value) = (KEYS[*key].into(), value.clone().into());
+                let key = KEYS[*key].into();
+                let value = value.clone().into();
                 vec![operation(PutRequest { key, value, ttl_ms, ..PutRequest::default() })]
             }
             Step::Delete(key) => vec![operation(delete(KEYS[*key]))],
@@ -370,7 +372,8 @@ impl Proposer {
                 vec![operation(atomic(vec![put(KEYS[*key], value), put(KEYS[*other], more)]))]
             }
             Step::Rename(from, to) => {
-                let (from, to) = (KEYS[*from].into(), KEYS[*to].into());
+                let from = KEYS[*from].into();
+                let to = KEYS[*to].into();
                 let copy =
                     CopyRequest { from, to, remove_source: true, replace: true, ..CopyRequest::default() };
                 vec![operation(copy)]
@@ -409,7 +412,8 @@ fn one_of(kind: u8, id: u32) -> IndexSettings {
 /// Each ready index returns the same items as a full scan, and the database has no other index
 /// entries.
 fn assert_indexes_match_items(it: &Fixture) {
-    let (descriptor, clocks) = (it.partition().descriptor, Clocks::at(it.partition().progress.clock_ms));
+    let descriptor = it.partition().descriptor;
+    let clocks = Clocks::at(it.partition().progress.clock_ms);
     let request = ScanPageRequest { limit: u64::MAX, max_bytes: u64::MAX, ..ScanPageRequest::default() };
     let items = scan_page(it.engine(), &descriptor, &request, clocks).unwrap().items;
     let declared = it.partition().settings.clone().unwrap_or_default().indexes;
@@ -460,7 +464,8 @@ proptest! {
     fn indexes_match_the_items_on_every_replica(
         steps in prop::collection::vec((any_step(), any::<bool>(), any::<bool>()), 1..60),
     ) {
-        let (mut one, mut other) = (fixture(), fixture());
+        let mut one = fixture();
+        let mut other = fixture();
         let mut proposer = Proposer { version: 0, last_index: 0, declared: Vec::new() };
         let mut clock_ms = 1;
         let mut commands = Vec::new();
@@ -499,7 +504,8 @@ fn the_bytes_of_index_commands_are_pinned() {
 
 #[test]
 fn no_entry_writes_index_entries_without_a_limit() {
-    let (mut it, value) = (fixture(), Bytes::from(format!("{:?}", (0..MAX_VALUES).collect::<Vec<_>>())));
+    let mut it = fixture();
+    let value = Bytes::from(format!("{:?}", (0..MAX_VALUES).collect::<Vec<_>>()));
     let puts = (0..200).map(|key| {
         let key = format!("{{t}}{key:04000}").into();
         OperationKind::Put(PutRequest { key, value: value.clone(), ttl_ms: 10, ..PutRequest::default() })

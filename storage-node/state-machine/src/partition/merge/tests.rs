@@ -144,7 +144,8 @@ fn of_operation(answer: CommandResult) -> ResultKind {
 #[test]
 fn the_surviving_partition_serves_the_data_of_both() {
     let mut it = ReplicaPair::new(MemoryState::new());
-    let (lower, upper) = (names(false, 10), names(true, 30));
+    let lower = names(false, 10);
+    let upper = names(true, 30);
     for group in [LOWER, UPPER] {
         it.entry(group, 1_000, configure(with_history(1)));
     }
@@ -260,7 +261,8 @@ fn only_a_frozen_neighbour_is_absorbed_and_only_once() {
 
 /// The log of the lower partition, which includes the merge.
 fn log() -> Vec<Bytes> {
-    let (lower, upper) = (names(false, 8), names(true, 8));
+    let lower = names(false, 8);
+    let upper = names(true, 8);
     let mut entries = vec![(1_000, vec![configure(with_history(1))])];
     for (at, key) in lower.iter().enumerate() {
         entries.push((1_000 + at as u64 * 20, vec![put(key, "first", at as u64)]));
@@ -331,7 +333,8 @@ fn watchers_continue_after_a_merge_and_learn_which_history_is_missing() {
     for group in [LOWER, UPPER] {
         it.entry(group, 1_000, configure(with_history(1)));
     }
-    let (lower, upper) = (names(false, 3), names(true, 9));
+    let lower = names(false, 3);
+    let upper = names(true, 9);
     for (at, key) in lower.iter().enumerate() {
         it.entry(LOWER, 1_000, put(key, "lower", 1 + 4 * at as u64));
     }

@@ -130,7 +130,8 @@ proptest! {
     fn each_snapshot_reads_the_same_keys_with_the_cache(steps in prop::collection::vec(step(), 1..150)) {
         let database = Database::new(12 << 10);
         database.write(changes((0..64).map(|number| (number, number % 3 > 0))));
-        let (mut snapshots, mut running) = (vec![database.pin()], None);
+        let mut snapshots = vec![database.pin()];
+        let mut running = None;
         for step in steps {
             match step {
                 Step::BeginWrite(keys) if running.is_none() => {
@@ -151,7 +152,8 @@ proptest! {
                 Step::Read { age, is_half, range: (start, end), reverse, limit } => {
                     let cached = &snapshots[snapshots.len().saturating_sub(1 + age)];
                     let plain = Snapshot { order: None, state: Arc::clone(&cached.state), iterators: 0.into() };
-                    let (buckets, range) = (if is_half { HALF } else { ALL }, (start.into(), end.into()));
+                    let buckets = if is_half { HALF } else { ALL };
+                    let range = (start.into(), end.into());
                     let read = |snapshot: &Snapshot| snapshot.read(buckets, range, reverse, limit);
                     assert_eq!(read(cached), read(&plain));
                 }

@@ -90,7 +90,8 @@ fn expired_items_and_keys_outside_of_the_range_are_left_out() {
 #[test]
 fn a_partition_has_tree_nodes_only_if_one_is_in_the_restored_range() {
     for (restore, has_tree_nodes_or_deadlines) in [(restore("", ""), true), (restore("l", ""), false)] {
-        let (engine, mut changes) = (MemoryState::new(), Changes::default());
+        let engine = MemoryState::new();
+        let mut changes = Changes::default();
         let tree_node = Item::backup_tree_node("k".into(), 7, "leaf".into());
         if let Some(tree_node) = restored_item(tree_node, &owned(), Bucket(2), SAVED_MS, &restore) {
             assert_eq!(tree_node.key, keys::tree_node(owned().table, Bucket(2), b"k", 7));
@@ -132,7 +133,9 @@ fn the_marker_is_pinned_and_read_back() {
 
 #[test]
 fn a_restored_partition_serves_reads_and_removes_expired_items() {
-    let (engine, owned, restore) = (MemoryState::new(), owned(), restore("", ""));
+    let engine = MemoryState::new();
+    let owned = owned();
+    let restore = restore("", "");
     let mut changes = Changes::default();
     for item in [item("stays", 0), item("expires", 1_007), item("has expired", 900)] {
         let bucket = owned.bucket_count.bucket_of_key(&item.key);

@@ -339,7 +339,8 @@ fn a_write_with_the_sequence_number_of_another_one_is_rejected() {
 fn a_reloaded_state_has_the_same_progress() {
     let mut it = fixture();
     it.run(70, PutRequest { ttl_ms: 500, ..put("a", "1") });
-    let (progress, next_due_ms) = (it.partition.progress, it.partition.next_due_ms);
+    let progress = it.partition.progress;
+    let next_due_ms = it.partition.next_due_ms;
     it.reload();
     assert_eq!((it.partition.progress, it.partition.next_due_ms), (progress, next_due_ms));
 }

@@ -35,7 +35,8 @@ impl World {
                 self.observed.sets.remove(seat);
             }
             Step::SwitchTemplate { pool, to } => {
-                let (pull, restarted_at) = (self.intent.pull.clone(), self.intent.restarted_at.clone());
+                let pull = self.intent.pull.clone();
+                let restarted_at = self.intent.restarted_at.clone();
                 let template = self.template_mut(pool);
                 template.inputs.clone_from(to);
                 (template.pull, template.restarted_at) = (pull, restarted_at);
@@ -118,7 +119,8 @@ impl World {
             Step::DeclareSettings { declared_in, settings } => {
                 let changed_at = self.observed.now;
                 let declared = |(name, value): (&String, &String)| {
-                    let (value, declared_in) = (value.clone(), declared_in.clone());
+                    let value = value.clone();
+                    let declared_in = declared_in.clone();
                     (name.clone(), SettingView { value, declared_in, changed_at })
                 };
                 self.view_mut().settings = settings.iter().map(declared).collect();

@@ -34,7 +34,8 @@ pub struct HistoryInput {
 impl HistoryInput {
     /// Converts to the settings of the `Admin` service.
     pub fn settings(self) -> Result<HistorySettings, Problem> {
-        let (before, backup) = (self.before.unwrap_or(false), self.backup.unwrap_or(false));
+        let before = self.before.unwrap_or(false);
+        let backup = self.backup.unwrap_or(false);
         let (keep, keep_ms, keep_bytes) = match (self.seconds, self.bytes) {
             (None, None) => (Keep::Default, 0, 0),
             (Some(0.0), None) => (Keep::Off, 0, 0),

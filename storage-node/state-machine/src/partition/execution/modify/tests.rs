@@ -122,7 +122,8 @@ fn a_ttl_can_be_changed_under_conditions() {
 fn copies_keep_the_value_and_its_deadline() {
     let mut it = fixture();
     let copied = |it: &mut Fixture, from: &'static str, to: &'static str, replace, remove_source| {
-        let (from, to) = (from.into(), to.into());
+        let from = from.into();
+        let to = to.into();
         match it.run(1, CopyRequest { from, to, replace, remove_source, ..CopyRequest::default() }) {
             ResultKind::Copy(copied) => (copied.applied, copied.source_absent),
             other => panic!("{other:?}"),

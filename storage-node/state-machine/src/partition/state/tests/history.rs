@@ -92,7 +92,8 @@ fn every_change_is_kept_once_in_order_and_with_the_previous_item() {
     assert_eq!(since(&it, 1, usize::MAX).unwrap(), (all.map(str::to_owned).to_vec(), 9));
     assert_eq!(since(&it, 0, usize::MAX), Err(1), "no history before it was enabled");
     // Pages of one change each have the same changes.
-    let (mut after, mut pages) = (1, Vec::new());
+    let mut after = 1;
+    let mut pages = Vec::new();
     while after < 9 {
         let (page, up_to) = since(&it, after, 1).unwrap();
         assert!(up_to > after);
