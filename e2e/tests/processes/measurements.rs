@@ -9,6 +9,7 @@
 //!   many_partitions  how long a thousand partitions take to elect their leaders
 //!   memory_limit     the peak memory during the worst requests for each port
 //!   mixed_writes     the latency of SET beside other writes, over a slow network
+//!   overload         what a cluster serves at ten times its capacity
 //!   scrub            what a scrub costs
 //!   split            how long writes wait while their table is split and merged
 //!   starvation       what hundreds of partitions serve with almost no processor time
@@ -21,6 +22,7 @@ mod hostile;
 mod many_partitions;
 mod memory_limit;
 mod mixed_writes;
+mod overload;
 mod scrub;
 mod split;
 mod starvation;
