@@ -44,5 +44,5 @@ static void check(void) {
     if (!is_supported()) _exit(write(STDERR_FILENO, message, strlen(message)) < 0 ? 2 : 1);
 }
 
-// Functions in .init_array run in the order of these numbers, and C++ constructors after them.
-__attribute__((section(".init_array.00000"), used)) static void (*const run_first)(void) = check;
+// Functions in .preinit_array run before the initialisers of shared libraries, which call our allocator.
+__attribute__((section(".preinit_array"), used)) static void (*const run_first)(void) = check;

@@ -9,6 +9,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay`: how long freed memory stays resident, in milliseconds.
 const PURGE_DELAY_OPTION: c_int = 15;
+/// `mi_option_arena_purge_mult`: a factor of that delay for most of the memory.
+const PURGE_FACTOR_OPTION: c_int = 24;
 const SHORT_PURGE_DELAY_MS: c_long = 10;
 const SMALL_LIMIT_BYTES: usize = 1 << 30;
 
@@ -23,6 +25,7 @@ unsafe extern "C" {
 /// With a small memory limit, returns freed memory to the system sooner. Large values leave over 100 MiB
 /// behind in the default of one second. Call this before other threads start.
 pub fn adapt_to_limit(bytes: Option<usize>) {
+    mi_option_set(PURGE_FACTOR_OPTION, 1);
     if bytes.is_some_and(|bytes| bytes <= SMALL_LIMIT_BYTES) {
         mi_option_set(PURGE_DELAY_OPTION, SHORT_PURGE_DELAY_MS);
     }
@@ -67,7 +70,9 @@ mod tests {
     #[test]
     fn only_a_small_limit_shortens_the_purge_delay() {
         let _lock = OPTIONS.lock();
+        assert_eq!(mi_option_get(PURGE_FACTOR_OPTION), 4, "the option has another number or default now");
         adapt_to_limit(Some(4 << 30));
+        assert_eq!(mi_option_get(PURGE_FACTOR_OPTION), 1);
         assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 1_000, "the option has another number now");
         adapt_to_limit(Some(512 << 20));
         assert_eq!(mi_option_get(PURGE_DELAY_OPTION), SHORT_PURGE_DELAY_MS);

@@ -40,6 +40,9 @@ const SMALL_WINDOW_BYTES: u32 = 32 << 10;
 /// Unread data of some calls must never stop the others. It counts towards the memory limit instead.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
+/// h2 remembers the streams that the node has reset, in memory that no pool counts. Its default is thousands.
+const MAX_RESET_STREAMS: usize = 50;
+const RESET_STREAM_TIME: Duration = Duration::from_secs(1);
 /// An overloaded node rejects further calls of a connection. Clients with few calls in flight are still served.
 const MAX_CALLS_IN_OVERLOAD: usize = 16;
 /// The memory of a rejected call whose data has not arrived, and how long the node waits for that.
@@ -85,6 +88,8 @@ async fn serve_connection(
         .max_concurrent_streams(MAX_STREAMS)
         // A client whose deadlines pass cancels all its calls at once.
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+        .max_concurrent_reset_streams(MAX_RESET_STREAMS)
+        .reset_stream_duration(RESET_STREAM_TIME)
         .max_header_list_size(MAX_HEADER_BYTES)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -20,6 +20,9 @@ use std::collections::BTreeSet;
 
 use arguments::{Arguments, Shape};
 use proto::{OperationKind, ResultKind};
+use serde_json::json;
+use state_machine::json::schema::Schema;
+use state_machine::json::text::Json;
 use state_machine::partition::execution::GROWTH_ALLOWANCE_BYTES;
 use table::{Outcome, Table};
 
@@ -89,6 +92,25 @@ fn the_charges_hold_for_long_keys() {
 #[test]
 fn the_charges_hold_with_indexes_and_history() {
     check_all(Shape::Indexed);
+}
+
+/// A library that remembers its results would need memory for each pair of a reference and an element.
+#[test]
+fn the_references_of_a_schema_take_no_memory_in_a_validation() {
+    let reference = |level: usize| json!({ "$ref": format!("#/$defs/a{level}") });
+    let mut schema = json!({ "items": reference(8), "$defs": { "a0": { "minimum": 0, "maxItems": 3 } } });
+    for level in 1..=8 {
+        schema["$defs"][format!("a{level}")] =
+            json!({ "allOf": [reference(level - 1), reference(level - 1)] });
+    }
+    let schema = Schema::parse(schema.to_string().as_bytes()).unwrap();
+    let without_references = Schema::parse(b"true").unwrap();
+    let value = json!(vec![0; 10_000]).to_string();
+    let peak_bytes = |schema: &Schema| {
+        let check = || schema.check(Json::parse(value.as_bytes()).unwrap()).unwrap();
+        allocation_counter::measure(check).bytes_max as usize
+    };
+    assert!(peak_bytes(&schema) <= peak_bytes(&without_references) + FREE_BYTES);
 }
 
 fn check_all(shape: Shape) {
