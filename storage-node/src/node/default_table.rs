@@ -11,6 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use placement::{NodeState, PartitionId, PartitionMap, Revision, TableName};
 use proto::failure;
 use proto::v1::r#move::Kind;
@@ -48,15 +49,17 @@ enum Step {
 impl Node {
     /// Creates a cluster with the table `default`, and returns when the table is ready. Returns false if
     /// the data folder belongs to a node already, which is not changed.
-    pub async fn create(self: &Arc<Self>) -> Result<bool, Failure> {
-        if self.folder.identity().map_err(folder_failed)?.is_some() {
-            return Ok(false);
-        }
-        self.init_with(None, Some(DefaultTable::Planned)).await?;
-        let member = self.member()?;
-        self.create_default_table().await?;
-        self.continue_default_table(member);
-        Ok(true)
+    pub fn create(self: &Arc<Self>) -> BoxFuture<'_, Result<bool, Failure>> {
+        Box::pin(async move {
+            if self.folder.identity().map_err(folder_failed)?.is_some() {
+                return Ok(false);
+            }
+            self.init_with(None, Some(DefaultTable::Planned)).await?;
+            let member = self.member()?;
+            self.create_default_table().await?;
+            self.continue_default_table(member);
+            Ok(true)
+        })
     }
 
     /// Continues with the stored stage in the background.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, NodeState};
 use prost::Message;
@@ -435,22 +436,24 @@ impl Member {
     }
 
     /// Stops all tasks and closes the databases. All acknowledged writes are on disk.
-    pub async fn stop(&self) {
-        self.closing.cancel();
-        self.inbound.close();
-        self.tasks.stop().await;
-        self.broadcast.stop().await;
-        self.router.read_snapshots().release_all();
-        self.groups.stop().await;
-        self.peers.close();
-        let log = Arc::clone(&self.log);
-        let engine = Arc::clone(self.groups.engine());
-        threads::blocking(move || {
-            log.shutdown();
-            if let Err(error) = engine.flush() {
-                tracing::warn!(%error, "cannot flush the state at shutdown; the log has all changes");
-            }
+    pub fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.closing.cancel();
+            self.inbound.close();
+            self.tasks.stop().await;
+            self.broadcast.stop().await;
+            self.router.read_snapshots().release_all();
+            self.groups.stop().await;
+            self.peers.close();
+            let log = Arc::clone(&self.log);
+            let engine = Arc::clone(self.groups.engine());
+            threads::blocking(move || {
+                log.shutdown();
+                if let Err(error) = engine.flush() {
+                    tracing::warn!(%error, "cannot flush the state at shutdown; the log has all changes");
+                }
+            })
+            .await;
         })
-        .await;
     }
 }
