@@ -39,7 +39,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
     }
     println!("{}", report.summary());
 
-    let is_committed = options.is_full_run() && !cfg!(debug_assertions);
+    let is_committed = options.is_full_run() && !cfg!(debug_assertions) && report.failures().is_empty();
     let folder = if is_committed { Path::new(COMMITTED_FOLDER) } else { &options.folder };
     eprintln!("The report is in {}.", report.write(folder)?.display());
     ensure!(report.failures().is_empty(), "some loads failed");

@@ -25,9 +25,11 @@ pub const ROWS: &[Row] = &[
     row("ycsb-d",               YCSB_D,    RECORDS,  MANY,      Grpc,   Plain,            ETCD),
     row("ycsb-e",               YCSB_E,    RECORDS,  MANY,      Grpc,   Plain,            ETCD),
     row("ycsb-f",               YCSB_F,    RECORDS,  MANY,      Grpc,   Plain,            ETCD),
+    row("ycsb-e-hashed",        YCSB_E,    RECORDS,  MANY,      Grpc,   Partitions(4),    ETCD),
     row("failover",             PUT,       SMALL,    MANY,      Grpc,   Failover,         ETCD),
     row("redis-set",            PUT,       SMALL,    MANY,      Redis,  Plain,            VALKEY),
     row("redis-get",            GET,       SMALL,    MANY,      Redis,  Plain,            &[Valkey]),
+    row("redis-get-any-node",   GET,       SMALL,    MANY,      Redis,  AnyNode,          &[Valkey]),
     row("redis-set-one-client", PUT,       SMALL,    ONE,       Redis,  Plain,            VALKEY),
     row("redis-get-one-client", GET,       SMALL,    ONE,       Redis,  Plain,            &[Valkey]),
     row("redis-set-pipeline",   PUT,       SMALL,    PIPELINES, Redis,  Plain,            VALKEY),
@@ -150,8 +152,8 @@ mod tests {
     fn other_systems_get_only_setups_that_they_implement() {
         for row in ROWS {
             let is_implemented = match row.setup {
-                Plain => true,
-                AnyNode | Tls | Failover => row.others.iter().all(|&system| system == Etcd),
+                Plain | AnyNode => true,
+                Partitions(_) | Tls | Failover => row.others.iter().all(|&system| system == Etcd),
                 _ => row.others.is_empty(),
             };
             assert!(is_implemented, "{}", row.name);
