@@ -19,6 +19,7 @@ table='
 fast
 docs
 site
+exhaustive
 bench
 models
 bugs
@@ -159,7 +160,8 @@ programs=
 build() {
     [ -z "$programs" ] || return 0
     storage-node/console/build.sh || exit
-    [ "${parts[*]}" = fast ] || cargo build --locked --workspace --exclude trilith-fuzz --bins || exit
+    [[ ${parts[*]} =~ ^(fast|exhaustive| )+$ ]] ||
+        cargo build --locked --workspace --exclude trilith-fuzz --bins || exit
     programs=$(cargo build --locked --workspace --exclude=trilith-{bench,fuzz} --tests \
         --bin=trilith{,-node,-shop} --message-format=json-render-diagnostics |
         sed -nE 's/.*"manifest_path":"([^"]*)\/Cargo.toml".*"name":"([^"]*)".*"profile":\{[^}]*"test":true.*"executable":"([^"]*)".*/\2\t\1\t\3/p' |

@@ -30,7 +30,7 @@ const LARGE_LINE_COUNT: u64 = 200_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn exported_tables_can_be_imported() -> anyhow::Result<()> {
     let scenario = Scenario::start("bulk")?;
-    let mut cluster = Cluster::form(ClusterOptions::default()).await?;
+    let cluster = Cluster::form(ClusterOptions::default()).await?;
     let folder = tempfile::tempdir()?;
 
     a_batch_reads_large_values(&cluster).await?;
@@ -41,10 +41,19 @@ async fn exported_tables_can_be_imported() -> anyhow::Result<()> {
     scenario.log("an invalid line is reported, and the import is resumed after it is fixed");
     a_truncated_file_is_rejected(&cluster, folder.path()).await?;
     scenario.log("a truncated binary file is rejected");
-    an_import_survives_a_killed_leader(&scenario, &mut cluster, folder.path()).await?;
-    scenario.log("an import survived a killed leader, and an interrupted one was resumed");
     an_export_is_resumed(&cluster, folder.path()).await?;
     scenario.log("an interrupted export was resumed");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-exhaustive"]
+async fn a_large_import_survives_failures() -> anyhow::Result<()> {
+    let scenario = Scenario::start("large import")?;
+    let mut cluster = Cluster::form(ClusterOptions::default()).await?;
+    let folder = tempfile::tempdir()?;
+    an_import_survives_a_killed_leader(&scenario, &mut cluster, folder.path()).await?;
+    scenario.log("an import survived a killed leader, and an interrupted one was resumed");
     cluster.finish()
 }
 

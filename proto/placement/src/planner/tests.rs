@@ -226,6 +226,7 @@ fn moves_that_do_not_match_the_map_have_no_effect() {
 /// Each plan takes 0.7 to 1 s on two cores without much optimisation, and 20 ms if the cluster is
 /// balanced. Only `make bench-limits` enforces the limit.
 #[test]
+#[ignore = "make test-exhaustive"]
 fn a_large_cluster_is_planned_quickly() {
     let zones: Vec<&str> = (0..90).map(|number| ["a", "b", "c"][number % 3]).collect();
     let mut sketch = TestCluster::with_zones(&zones);

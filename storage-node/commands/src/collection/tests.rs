@@ -185,6 +185,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_work_for_one_element_does_not_depend_on_the_length() {
     let mut store = MemoryStore::default();
     fill(&mut store, "RPUSH list", |number| format!("element-{number}"));

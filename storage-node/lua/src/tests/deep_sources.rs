@@ -76,6 +76,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
+    #[ignore = "make test-exhaustive"]
     fn any_mix_of_constructs_fits_on_the_stack(
         statement in select(STATEMENTS),
         layers in prop::collection::vec((select(LINKS), 100..600_usize, select(WRAPPERS)), 1..5),

@@ -82,6 +82,7 @@ struct Cost {
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn a_call_takes_bounded_memory_and_works_in_bounded_steps() {
     let cluster = Cluster::start();
     let mut calls = variants::calls(&cluster.token());

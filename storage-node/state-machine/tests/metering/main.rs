@@ -75,21 +75,25 @@ fn the_charges_hold_for_small_values() {
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_charges_hold_for_many_elements() {
     check_all(Shape::ManyElements);
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_charges_hold_for_large_elements() {
     check_all(Shape::LargeElements);
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_charges_hold_for_long_keys() {
     check_all(Shape::LongKeys);
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_charges_hold_with_indexes_and_history() {
     check_all(Shape::Indexed);
 }

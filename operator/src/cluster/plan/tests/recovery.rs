@@ -158,26 +158,31 @@ fn the_rule_holds_without_a_free_machine() {
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_rule_holds_with_free_machines_and_kept_claims() {
     search(FREE_MACHINES);
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_rule_holds_with_five_nodes() {
     search(FIVE_NODES);
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_rule_holds_with_network_volumes() {
     search(Layout { machines: 4, volumes: Volumes::Network, ..THREE_NODES });
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_rule_holds_with_zonal_volumes_and_an_autoscaler() {
     search(Layout { volumes: Volumes::Zonal, has_autoscaler: true, ..THREE_NODES });
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn the_rule_holds_with_a_pool_for_each_zone() {
     search(Layout { pools: &[1, 1, 1], machines: 5, volumes: Volumes::Zonal, ..THREE_NODES });
 }

@@ -9,6 +9,7 @@ use proto::v1::{
 use super::*;
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn a_transaction_of_100_000_small_commands_passes() {
     for (command, length) in
         [("ZADD k #", "ZCARD k"), ("RPUSH k", "LLEN k"), ("HSET k #", "HLEN k"), ("SADD k", "SCARD k")]

@@ -58,6 +58,7 @@ fn consumers_share_one_allowance_and_can_free_it() {
 }
 
 #[test]
+#[ignore = "make test-exhaustive"]
 fn a_table_without_space_can_move_more_than_the_allowance() {
     let mut it = leader();
     it.run(&large_push("a", 3 * GROWTH_ALLOWANCE_BYTES / 500));
