@@ -8,5 +8,6 @@ db.put_json("session/7", {"user": "ann"}, ttl=3600)
 with db.lock("{invoices}/lock") as lock:
     db.txn(when=[lock.guard], then=[trilith.Add("{invoices}/number")])
 # [end]
-assert db.exists("session/7") and db.exists("{invoices}/number")
+assert db.exists("session/7")
+assert db.exists("{invoices}/number")
 db.close()

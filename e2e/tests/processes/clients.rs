@@ -78,7 +78,10 @@ async fn clients_work_with_a_real_cluster() -> anyhow::Result<()> {
     }
     scenario.log("the tours work");
     let endpoints = cluster.endpoints();
-    try_join_all(languages.iter().map(|language| examples::check(language, &endpoints))).await?;
+    // The check of the Java example deletes all sessions, which would include that of the README.
+    for language in &languages {
+        examples::check(language, &endpoints).await?;
+    }
     scenario.log("the examples work");
     comparison::run(&scenario, &cluster, &languages).await?;
     try_join_all(languages.iter().map(|language| commands::check(&cluster, language))).await?;
