@@ -42,7 +42,7 @@ kubernetes  cluster go versitygw kubernetes
 upgrade     cluster go versitygw kubernetes
 torture     root ip nft
 fuzz        nightly
-benchmarks'
+benchmarks  root'
 
 # The timeout of a test process; a suite has six times as long. It only ends hangs.
 timeout=$((1800 + ${E2E_SECONDS:-0}))
@@ -72,10 +72,10 @@ run_part() {
         # Installation, writes, and scaling in both directions.
         operator) build && suite operator scripts/e2e.sh 1 2 ;;
         # These tests use all cores.
-        load | torture | benchmarks) max_jobs=1 rust_tests ;;
-        # Beside the attackers, two slow cores cannot run three nodes of the dev profile.
-        attacks)
-            [ -n "${TRILITH_BIN_DIR:-}" ] || scripts/optimised.sh trilith trilith-node
+        load | torture) max_jobs=1 rust_tests ;;
+        # Beside attackers or an overload, two slow cores cannot run three nodes of the dev profile.
+        attacks | benchmarks)
+            [ -n "${TRILITH_BIN_DIR:-}" ] || scripts/optimised.sh trilith trilith-node trilith-bench
             TRILITH_BIN_DIR=${TRILITH_BIN_DIR:-$CARGO_TARGET_DIR/optimised} max_jobs=1 rust_tests
             ;;
         # Many of their tests have limits on real time.

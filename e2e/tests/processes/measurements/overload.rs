@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::cluster::ControlGroup;
+use e2e::commands::trilith;
 use e2e::http_connection::HttpConnection;
 use e2e::{Cluster, ClusterOptions, Scenario, limit, scenario};
 use futures::future::join_all;
@@ -113,7 +114,7 @@ async fn put_at_rate(tables: &[Table], per_second: f64, duration: Duration) -> a
     Ok(successes as f64 / count as f64)
 }
 
-/// Each node must respond to the liveness probe of Kubernetes, and to a request for its status.
+/// Each node must respond to the liveness probe of Kubernetes, and the cluster to `trilith status`.
 async fn probe(cluster: &Cluster, duration: Duration) -> anyhow::Result<()> {
     let end = Instant::now() + duration;
     let mut ticks = interval(PROBE_INTERVAL);
@@ -124,8 +125,10 @@ async fn probe(cluster: &Cluster, duration: Duration) -> anyhow::Result<()> {
             let exchange = connection.exchange("GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n");
             let (head, body) = timeout(PROBE_TIMEOUT, exchange).await??;
             ensure!(head.starts_with("HTTP/1.1 200"), "node {node} is not alive: {body}");
-            cluster.status_of(node).await?;
         }
+        // The exit status also says whether the cluster is healthy.
+        let status = trilith(&cluster.endpoints(), &["status"]).await?;
+        ensure!(status.stdout.contains("node-1"), "`trilith status` has failed: {}", status.stderr);
     }
     Ok(())
 }
