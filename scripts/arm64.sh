@@ -8,12 +8,9 @@ tuple=aarch64-unknown-linux-gnu
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 scripts/prerequisites.sh arm64 qemu
 
-# The processor baseline and its check are those of a release: see scripts/optimised.sh.
-mkdir -p "$target/$tuple"
-aarch64-linux-gnu-gcc -O2 -fPIC -c -o "$target/$tuple/processor.o" scripts/processor.c
+processor=$(scripts/processor.sh "$tuple" aarch64-linux-gnu-gcc "$target/$tuple")
 CARGO_INCREMENTAL=0 cargo build --locked --package trilith-node --bin trilith-node --target "$tuple" \
-    --config "target.$tuple.linker='aarch64-linux-gnu-gcc'" \
-    --config "build.rustflags=['-Ctarget-feature=+aes,+crc', '-Clink-arg=$target/$tuple/processor.o']"
+    --config "target.$tuple.linker='aarch64-linux-gnu-gcc'" --config "$processor"
 
 # The Cortex-A72 has only ARMv8.0 with these extensions.
 PATH=$target/debug:$PATH e2e/release/smoke.sh \

@@ -1,4 +1,4 @@
-// Refuses processors that lack instructions of an optimised build. scripts/optimised.sh compiles this
+// Refuses processors that lack instructions of an optimised build. scripts/processor.sh compiles this
 // file for any processor and links it into each program, where it runs before everything else.
 
 #include <string.h>

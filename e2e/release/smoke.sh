@@ -3,11 +3,12 @@
 #
 #     e2e/release/smoke.sh COMMAND...     the command starts trilith-node; trilith must be in the PATH
 set -euo pipefail
+# shellcheck source=../single-node.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../single-node.sh"
 
 node_command=("$@")
-node=
 work=$(mktemp -d)
-trap '[ -z "$node" ] || kill_node; rm -rf "$work"' EXIT
+trap 'kill_node; rm -rf "$work"' EXIT
 # The node of check.sh has lower ports.
 offset=$((22000 + RANDOM % 300 * 10))
 unset "${!TRILITH_@}"
@@ -18,24 +19,14 @@ fail() {
     exit 1
 }
 
-# The timeouts only end hangs.
+# The timeout only ends hangs.
 client() { trilith --endpoint "127.0.0.1:$((7400 + offset))" --timeout 120s "$@"; }
 
 start_node() {
-    local deadline=$((SECONDS + 600))
     "${node_command[@]}" --data "$work/data" --name smoke --create --port-offset "$offset" \
         --encryption-key "$work/key" &>>"$work/node.log" &
     node=$!
-    until trilith --endpoint "unix:$work/data/admin.sock" table describe default &>/dev/null; do
-        kill -0 "$node" 2>/dev/null && [ "$SECONDS" -lt "$deadline" ] || fail "the node did not start"
-        sleep 0.2
-    done
-}
-
-kill_node() {
-    kill -KILL "$node" 2>/dev/null || true
-    wait "$node" 2>/dev/null || true
-    node=
+    await_node "$work/data" || fail "the node did not start"
 }
 
 run() { client "$@" >/dev/null || fail "trilith $*"; }
