@@ -87,7 +87,7 @@ test-%: ## Run one part of the tests, for example: make test-kubernetes ARGS="2 
 	@scripts/test.sh $*
 
 # The parts whose tests have limits on real time, for example: make bench-limits PARTS=load ARGS=failover
-PARTS ?= benchmarks fast exhaustive clients faults load backups redis suites programs console kubernetes torture
+PARTS ?= timings fast exhaustive clients faults load backups redis suites programs console kubernetes torture
 
 .PHONY: bench-limits
 bench-limits: ## Run scenarios one at a time, and enforce their limits on time; needs an idle machine

@@ -42,7 +42,7 @@ kubernetes  cluster go versitygw kubernetes
 upgrade     cluster go versitygw kubernetes
 torture     root ip nft
 fuzz        nightly
-benchmarks  root'
+timings     root'
 
 # The timeout of a test process; a suite has six times as long. It only ends hangs.
 timeout=$((1800 + ${E2E_SECONDS:-0}))
@@ -73,11 +73,8 @@ run_part() {
         operator) build && suite operator scripts/e2e.sh 1 2 ;;
         # These tests use all cores.
         load | torture) max_jobs=1 rust_tests ;;
-        # Beside attackers or an overload, two slow cores cannot run three nodes of the dev profile.
-        attacks | benchmarks)
-            [ -n "${TRILITH_BIN_DIR:-}" ] || scripts/optimised.sh trilith trilith-node trilith-bench
-            TRILITH_BIN_DIR=${TRILITH_BIN_DIR:-$CARGO_TARGET_DIR/optimised} max_jobs=1 rust_tests
-            ;;
+        attacks) optimised_tests trilith trilith-node ;;
+        timings) optimised_tests trilith trilith-node trilith-bench ;;
         # Many of their tests have limits on real time.
         suites) max_jobs=1 rust_tests ;;
         s3) E2E_BACKUP_STORE=s3 rust_tests ;;
@@ -181,7 +178,7 @@ rust_tests() {
         declared[$test]=$owner
     done < <(grep -rhE -A 3 --include='*.rs' --exclude-dir={target,node_modules,.git} '^ *#\[ignore' . | awk '
         /#\[ignore/ { part = $0; sub(/.*"make test-/, "", part); sub(/"\]$/, "", part) }
-        /"make bench-limits"/ { part = "benchmarks" }
+        /"make bench-limits"/ { part = "timings" }
         part && match($0, /fn [a-z0-9_]+/) { print substr($0, RSTART + 3, RLENGTH - 3), part; part = "" }')
     while IFS=$'\t' read -r name folder program; do
         ignored=() shared=()
@@ -212,6 +209,13 @@ rust_tests() {
         [ ${#shared[@]} -eq 0 ] || start_job "${folder##*/}::$name" "$folder" "$program" --exact "${shared[@]}"
     done <<<"$programs"
     while [ ${#running[@]} -gt 0 ]; do await_job; done
+}
+
+# optimised_tests PROGRAM...: beside attackers or an overload, two slow cores cannot run three nodes of the
+# dev profile.
+optimised_tests() {
+    [ -n "${TRILITH_BIN_DIR:-}" ] || scripts/optimised.sh "$@"
+    TRILITH_BIN_DIR=${TRILITH_BIN_DIR:-$CARGO_TARGET_DIR/optimised} max_jobs=1 rust_tests
 }
 
 # start_job NAME FOLDER COMMAND...
@@ -288,7 +292,7 @@ clean_up() {
 
 only_prepare=
 [ "${1:-}" != --prepare ] || { only_prepare=yes && shift; }
-mapfile -t all < <(awk 'NF && $1 != "benchmarks" { print $1 }' <<<"$table")
+mapfile -t all < <(awk 'NF && $1 != "timings" { print $1 }' <<<"$table")
 if [ "$*" = --list ]; then
     printf '%s\n' "${all[@]}"
     exit
