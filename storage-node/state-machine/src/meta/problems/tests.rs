@@ -1,6 +1,7 @@
 use proto::v1::meta_command::Command;
 use proto::v1::{BackupJob, EndJob, GroupReport, NodeLoad, ReportRequest, SettingsReport, StartJob};
 
+use super::rules::MINUTE;
 use super::*;
 use crate::meta::reports::{BackupAge, Reports};
 use crate::meta::testing::{cluster, group, must, node, table};

@@ -2,13 +2,13 @@
 //! the state after any sequence of commands.
 
 use bytes::Bytes;
-use placement::Revision;
-use placement::{ClusterId, TableName};
+use placement::{ClusterId, Move, Revision, TableName};
 use proptest::prelude::*;
 use proto::v1::change_meta::Change;
 use proto::v1::{
     AdvanceMove, AlterTableRequest, CancelMove, ChangeMeta, DropTable, MetaVoters, Move as MoveMessage,
-    NodeState as StateMessage, RegisterNode, RejectionKind, SetNodeState, StartMoves, TableOptions,
+    MoveStage, NodeState as StateMessage, RegisterNode, RejectionKind, SetNodeState, StartMoves,
+    TableOptions,
 };
 
 use super::*;
