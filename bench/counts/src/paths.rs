@@ -10,7 +10,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::raft::AppendEntriesRequest;
-use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, Revision, TableId, TableName};
+use placement::{Bucket, BucketCount, BucketRange, PartitionId, Revision, TableId, TableName};
 use prost::Message as _;
 use proto::v1::message::Body;
 use proto::v1::meta_result::Outcome;
@@ -28,7 +28,6 @@ use state_machine::json::projection::Projection;
 use state_machine::memory::MemoryState;
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
-use state_machine::partition::ItemLayout;
 use state_machine::partition::execution::{Evaluator, WriteRequest};
 use state_machine::partition::read::{Clocks, read_key, scan_page};
 use state_machine::partition::{Descriptor, PartitionState};
@@ -230,16 +229,7 @@ fn frame_in() {
 fn owned() -> Descriptor {
     let bucket_count = BucketCount::new(64).expect("a power of two");
     let buckets = BucketRange { first: Bucket(0), last: Bucket(63) };
-    Descriptor {
-        table: TableId(1),
-        bucket_count,
-        buckets,
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+    Descriptor::new(TableId(1), bucket_count, buckets)
 }
 
 /// An empty partition.

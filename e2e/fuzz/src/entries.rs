@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, TableId};
+use placement::{Bucket, BucketCount, BucketRange, PartitionId, TableId};
 use prost::Message as _;
 use proto::v1::AppendRequest;
 use state_machine::LogPosition;
 use state_machine::engine::{StateEngine, StateView};
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
-use state_machine::partition::ItemLayout;
 use state_machine::partition::{CommandResult, Descriptor, PartitionState};
 use storage_node::raft::entry::decode_entry;
 use storage_node::raft::type_config::Entry;
@@ -53,16 +52,7 @@ pub fn run(bytes: &[u8]) {
 fn initial_descriptor() -> Descriptor {
     let bucket_count = BucketCount::new(4).expect("a power of two");
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor {
-        table: TableId(1),
-        bucket_count,
-        buckets,
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+    Descriptor::new(TableId(1), bucket_count, buckets)
 }
 
 impl Replica {

@@ -92,24 +92,18 @@ impl BucketCounters {
 
 #[cfg(test)]
 mod tests {
-    use placement::{BucketCount, BucketRange, Epoch, TableId};
+    use placement::{BucketCount, BucketRange, TableId};
     use proto::v1::{BatchRequest, GetRequest, PutRequest};
 
     use super::*;
-    use state_machine::partition::ItemLayout;
 
     #[test]
     fn operations_are_counted_by_bucket_and_size_until_they_are_taken() {
-        let owned = Descriptor {
-            table: TableId(3),
-            bucket_count: BucketCount::new(4).unwrap(),
-            buckets: BucketRange { first: Bucket(1), last: Bucket(2) },
-            epoch: Epoch(1),
-            reshaped_at: 0,
-            frozen_for: None,
-            version_floor: 0,
-            layout: ItemLayout::default(),
-        };
+        let owned = Descriptor::new(
+            TableId(3),
+            BucketCount::new(4).unwrap(),
+            BucketRange { first: Bucket(1), last: Bucket(2) },
+        );
         // The keys are in the buckets 1 and 2.
         let get = GetRequest { key: "bar".into(), ..GetRequest::default() };
         let put = PutRequest { key: "foo".into(), ..PutRequest::default() };

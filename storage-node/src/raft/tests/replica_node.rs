@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::storage::RaftLogStorage;
-use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, ReplicaId, TableId};
+use placement::{Bucket, BucketCount, BucketRange, PartitionId, ReplicaId, TableId};
 use proto::v1::effects::Base;
 use proto::v1::{Effects, ItemWrite, PutRequest, command};
 use state_machine::engine::StateEngine;
 use state_machine::group_state::Bootstrap;
-use state_machine::partition::ItemLayout;
 use state_machine::partition::execution::Proposal;
 use state_machine::partition::read::{ReadResult, read_key};
 use state_machine::partition::{CommandResult, Descriptor};
@@ -50,16 +49,11 @@ thread_local! {
 }
 
 pub fn descriptor() -> Descriptor {
-    Descriptor {
-        table: TableId(1),
-        bucket_count: BucketCount::DEFAULT,
-        buckets: BucketRange { first: Bucket(0), last: Bucket(BucketCount::DEFAULT.get() - 1) },
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+    Descriptor::new(
+        TableId(1),
+        BucketCount::DEFAULT,
+        BucketRange { first: Bucket(0), last: Bucket(BucketCount::DEFAULT.get() - 1) },
+    )
 }
 
 /// The record of a replica of [`GROUP`] that was created from the first map.

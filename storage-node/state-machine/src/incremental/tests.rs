@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use placement::{BucketCount, Epoch};
+use placement::BucketCount;
 use proptest::prelude::*;
 use proto::OperationKind;
 use proto::v1::{
@@ -13,7 +13,6 @@ use proto::v1::{
 use super::*;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
-use crate::partition::ItemLayout;
 use crate::partition::PartitionState;
 use crate::partition::execution::Proposal;
 use crate::partition::read::{ReadResult, read_key};
@@ -71,16 +70,11 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 fn descriptor(table: TableId, first: u16, last: u16) -> Descriptor {
-    Descriptor {
+    Descriptor::new(
         table,
-        bucket_count: BucketCount::new(4).unwrap(),
-        buckets: BucketRange { first: Bucket(first), last: Bucket(last) },
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+        BucketCount::new(4).unwrap(),
+        BucketRange { first: Bucket(first), last: Bucket(last) },
+    )
 }
 
 fn operation(kind: impl Into<OperationKind>) -> Proposal {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use placement::{BucketCount, Epoch};
+use placement::BucketCount;
 use proptest::prelude::*;
 use proto::v1::ContentKind;
 
@@ -10,7 +10,6 @@ use super::*;
 use crate::change::StoredChange;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
-use crate::partition::ItemLayout;
 use crate::tree_nodes::TreeNodeChange;
 
 const TABLE: TableId = TableId(2);
@@ -33,16 +32,8 @@ fn tree_node(number: u64, content: &'static str) -> TreeNodeChange {
 
 /// Saves changes, and restores them in one step. Only keys from `start` on are restored.
 fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
-    let owned = Descriptor {
-        table: TABLE,
-        bucket_count: BucketCount::new(4).unwrap(),
-        buckets: BucketRange { first: BUCKET, last: BUCKET },
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    };
+    let owned =
+        Descriptor::new(TABLE, BucketCount::new(4).unwrap(), BucketRange { first: BUCKET, last: BUCKET });
     let restore = TableRestore {
         start: start.into(),
         started_ms: STARTED_MS,

@@ -31,6 +31,20 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
+    /// A partition with the default layout that was never split, merged or recovered.
+    pub fn new(table: TableId, bucket_count: BucketCount, buckets: BucketRange) -> Self {
+        Self {
+            table,
+            bucket_count,
+            buckets,
+            epoch: Epoch(1),
+            reshaped_at: 0,
+            frozen_for: None,
+            version_floor: 0,
+            layout: ItemLayout::default(),
+        }
+    }
+
     /// Encodes it for the state database and for a replica's bootstrap record.
     pub fn encode(&self) -> Bytes {
         self.to_message().encode_to_vec().into()

@@ -239,26 +239,20 @@ fn after_hash(
 
 #[cfg(test)]
 mod tests {
-    use placement::{Bucket, BucketCount, BucketRange, Epoch, TableId};
+    use placement::{Bucket, BucketCount, BucketRange, TableId};
 
     use super::*;
     use crate::engine::{Changes, StateEngine};
     use crate::memory::MemoryState;
-    use crate::partition::ItemLayout;
 
     #[test]
     fn items_are_counted_up_to_a_limit_and_estimated_above_it() {
         const ITEMS: u64 = 8_000;
-        let descriptor = Descriptor {
-            table: TableId(1),
-            bucket_count: BucketCount::DEFAULT,
-            buckets: BucketRange { first: Bucket(8), last: Bucket(15) },
-            epoch: Epoch(1),
-            reshaped_at: 0,
-            frozen_for: None,
-            version_floor: 0,
-            layout: ItemLayout::default(),
-        };
+        let descriptor = Descriptor::new(
+            TableId(1),
+            BucketCount::DEFAULT,
+            BucketRange { first: Bucket(8), last: Bucket(15) },
+        );
         let state = MemoryState::new();
         let mut changes = Changes::default();
         for number in 0..ITEMS + 10 {

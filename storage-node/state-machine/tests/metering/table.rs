@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use allocation_counter::AllocationInfo;
-use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, TableId};
+use placement::{Bucket, BucketCount, BucketRange, PartitionId, TableId};
 use proto::v1::command::Command;
 use proto::v1::{Configure, ContentKind, Failure, HistorySettings, IndexSettings, Reason, TableSettings};
 use proto::{OperationKind, ResultKind};
@@ -12,7 +12,6 @@ use state_machine::engine::{Changes, StateEngine};
 use state_machine::item::StoredItem;
 use state_machine::keys;
 use state_machine::memory::MemoryState;
-use state_machine::partition::ItemLayout;
 use state_machine::partition::execution::{Cost, EffectSize, Evaluator, WriteRequest};
 use state_machine::partition::standalone::encode_entry;
 use state_machine::partition::{CommandResult, Descriptor, PartitionState};
@@ -159,16 +158,8 @@ fn new_scripts() -> lua::Engine {
 }
 
 fn load(engine: &MemoryState) -> PartitionState {
-    let descriptor = Descriptor {
-        table: TABLE,
-        bucket_count: BucketCount::new(1).unwrap(),
-        buckets: BucketRange { first: BUCKET, last: BUCKET },
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    };
+    let descriptor =
+        Descriptor::new(TABLE, BucketCount::new(1).unwrap(), BucketRange { first: BUCKET, last: BUCKET });
     PartitionState::load(GROUP, descriptor, engine).unwrap()
 }
 

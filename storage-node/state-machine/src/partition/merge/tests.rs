@@ -15,7 +15,6 @@ use proto::v1::{
 use super::*;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
-use crate::partition::ItemLayout;
 use crate::partition::Progress;
 use crate::partition::execution::Proposal;
 use crate::partition::indexes::read_record;
@@ -29,16 +28,11 @@ const LOWER: PartitionId = PartitionId(4);
 const UPPER: PartitionId = PartitionId(9);
 
 fn owned(first: u16, last: u16) -> Descriptor {
-    Descriptor {
-        table: TableId(1),
-        bucket_count: BucketCount::new(4).unwrap(),
-        buckets: BucketRange { first: Bucket(first), last: Bucket(last) },
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+    Descriptor::new(
+        TableId(1),
+        BucketCount::new(4).unwrap(),
+        BucketRange { first: Bucket(first), last: Bucket(last) },
+    )
 }
 
 fn freeze() -> Proposal {

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use placement::{BucketCount, BucketRange, Epoch, NodeId, ReplicaId, Role, TableId};
+use placement::{BucketCount, BucketRange, NodeId, ReplicaId, Role, TableId};
 use proto::v1::ContentKind;
 use uuid::Uuid;
 
@@ -9,7 +9,6 @@ use crate::LogPosition;
 use crate::engine::{Changes, StateEngine};
 use crate::membership::MembershipRecord;
 use crate::memory::MemoryState;
-use crate::partition::ItemLayout;
 use crate::partition::PartitionState;
 use crate::partition::read::{ReadResult, read_key};
 
@@ -21,16 +20,7 @@ const STARTED_MS: u64 = 50_000;
 fn owned() -> Descriptor {
     let bucket_count = BucketCount::new(4).unwrap();
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor {
-        table: TableId(9),
-        bucket_count,
-        buckets,
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+    Descriptor::new(TableId(9), bucket_count, buckets)
 }
 
 fn restore(start: &'static str, end: &'static str) -> TableRestore {

@@ -13,7 +13,6 @@ use super::*;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::partition::CommandResult;
-use crate::partition::ItemLayout;
 use crate::partition::execution::{Proposal, WriteRequest};
 use crate::partition::indexes::read_record;
 use crate::partition::read::{ReadResult, read_key};
@@ -25,16 +24,7 @@ const CHILD: PartitionId = PartitionId(9);
 fn whole() -> Descriptor {
     let bucket_count = placement::BucketCount::new(4).unwrap();
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor {
-        table: TableId(1),
-        bucket_count,
-        buckets,
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+    Descriptor::new(TableId(1), bucket_count, buckets)
 }
 
 fn split() -> Split {

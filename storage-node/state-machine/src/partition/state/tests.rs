@@ -1,4 +1,4 @@
-use placement::{Bucket, BucketCount, BucketRange, Epoch, TableId};
+use placement::{Bucket, BucketCount, BucketRange, TableId};
 use proto::v1::{
     BatchRequest, Compare, Condition, DeleteRequest, GetRequest, Operation, PutRequest, Reason,
     Result as OperationResult, Retry, ScanPage, ScanPageRequest, TrimSessions, TxnRequest, compare::That,
@@ -10,7 +10,6 @@ use super::*;
 use crate::change::{ChangeKind, StoredChange};
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
-use crate::partition::ItemLayout;
 use crate::partition::execution::Proposal;
 use crate::partition::expiry::is_exact;
 use crate::partition::operations::MAX_OPERATION_READ_BYTES;
@@ -28,16 +27,7 @@ pub(in crate::partition) struct Fixture {
 fn descriptor() -> Descriptor {
     let bucket_count = BucketCount::new(4).unwrap();
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor {
-        table: TableId(1),
-        bucket_count,
-        buckets,
-        epoch: Epoch(1),
-        reshaped_at: 0,
-        frozen_for: None,
-        version_floor: 0,
-        layout: ItemLayout::default(),
-    }
+    Descriptor::new(TableId(1), bucket_count, buckets)
 }
 
 pub(in crate::partition) fn fixture() -> Fixture {
