@@ -44,5 +44,11 @@ static void check(void) {
     if (!is_supported()) _exit(write(STDERR_FILENO, message, strlen(message)) < 0 ? 2 : 1);
 }
 
-// Functions in .preinit_array run before the initialisers of shared libraries, which call our allocator.
-__attribute__((section(".preinit_array"), used)) static void (*const run_first)(void) = check;
+#if defined(__x86_64__)
+// This section runs before the initialisers of shared libraries. They call our allocator, which uses AVX2.
+#define FIRST_SECTION ".preinit_array"
+#else
+// GNU ld rejects .preinit_array in a shared library, and Cargo also builds crc-fast as one.
+#define FIRST_SECTION ".init_array.00000"
+#endif
+__attribute__((section(FIRST_SECTION), used)) static void (*const run_first)(void) = check;
