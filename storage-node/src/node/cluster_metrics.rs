@@ -116,16 +116,18 @@ impl Member {
     ) -> impl Stream<Item = (NodeId, Option<C::Response>)> + Send {
         let ask = move |node: NodeId| {
             let request = request.clone();
-            async move {
-                // A node that has crashed would delay the response for the whole timeout.
-                if node != self.node && self.is_silent(node) {
-                    return (node, None);
-                }
-                let call = self.node_calls.call(node, &request, NODE_TIMEOUT);
-                let response = tokio::time::timeout(NODE_TIMEOUT, call).await;
-                (node, response.ok().and_then(Result::ok))
-            }
+            async move { (node, self.ask_node(node, &request).await) }
         };
         stream::iter(nodes).map(ask).buffer_unordered(MAX_PARALLEL_CALLS)
+    }
+
+    /// None: the node does not respond in time.
+    pub(super) async fn ask_node<C: NodeCall>(&self, node: NodeId, request: &C) -> Option<C::Response> {
+        // A node that has crashed would delay the response for the whole timeout.
+        if node != self.node && self.is_silent(node) {
+            return None;
+        }
+        let call = self.node_calls.call(node, request, NODE_TIMEOUT);
+        tokio::time::timeout(NODE_TIMEOUT, call).await.ok()?.ok()
     }
 }
