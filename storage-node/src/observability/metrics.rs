@@ -186,7 +186,9 @@ impl Metrics {
             .set(1);
         process::register(&registry);
         metrics.publish_problems(&[]);
+        metrics.publish_health(None);
         metrics.publish_newest_backup(None);
+        metrics.publish_restore_test(None);
         metrics
     }
 
