@@ -10,10 +10,11 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 # Code that users generate from the public files must still compile. The other files describe stored data and
-# calls between nodes, where only the encoding matters.
+# calls between nodes, where the encoding matters. The name of a message selects the handler of a call between
+# nodes, and buf does not compare the fields of a renamed message.
 public='{"version": "v2", "breaking": {"use": ["FILE"], "ignore": [
     "trilith/v1/backup.proto", "trilith/v1/command.proto", "trilith/v1/meta.proto", "trilith/v1/peer.proto"]}}'
-internal='{"version": "v2", "breaking": {"use": ["WIRE", "RPC_NO_DELETE", "SERVICE_NO_DELETE"]}}'
+internal='{"version": "v2", "breaking": {"use": ["WIRE", "MESSAGE_NO_DELETE", "RPC_NO_DELETE", "SERVICE_NO_DELETE"]}}'
 
 # compare FOLDER BASELINE: the exit status is 100 if there is a breaking change.
 compare() {
@@ -30,7 +31,7 @@ expect() {
     mkdir -p "$folder"
     echo 'syntax = "proto3"; package trilith.v1; message A { uint64 a = 1; }' >"$folder/kv.proto"
     echo 'syntax = "proto3"; package trilith.v1; message B { uint64 b = 1; } service S { rpc R(B) returns (B); }' \
-        >"$folder/peer.proto"
+        'message C {}' >"$folder/peer.proto"
     [ -e "$work/baseline.binpb" ] || env --chdir="$work/protos" "$buf" build --output "$work/baseline.binpb"
     sed -i "$3" "$folder/$2"
     compare "$work/protos" "$work/baseline.binpb" >"$work/log" 2>&1 || status=$?
@@ -47,6 +48,7 @@ expect 0 peer.proto 's/uint64 b = 1/reserved 1/'
 expect 100 peer.proto 's/= 1/= 2/'
 expect 100 peer.proto 's/uint64/bytes/'
 expect 100 peer.proto 's/rpc R/rpc Q/'
+expect 100 peer.proto 's/message C/message D/'
 
 for release in e2e/fixtures/releases/*/; do
     baseline=${release}protos.binpb

@@ -2,7 +2,7 @@
 # Prepares an earlier revision for `make test-upgrade`, and prints the folder with its programs and
 # its chart.
 #
-#     scripts/previous.sh [REVISION]     default: the newest release tag, or HEAD if there is none
+#     scripts/previous.sh [REVISION]     default: the newest release
 #
 # The programs are kept until a revision has other sources.
 set -euo pipefail
@@ -38,6 +38,14 @@ build_in_checkout() (
 )
 
 revision=${1:-$(git for-each-ref --count=1 --sort=-version:refname --format='%(refname:short)' 'refs/tags/v[0-9]*')}
+if [ -z "$revision" ]; then
+    # Without tags, a release is the commit that wrote its fixtures. In a shallow clone, that would be HEAD.
+    [ "$(git rev-parse --is-shallow-repository)" = false ] || {
+        say "the last release is not in this shallow clone: run git fetch --unshallow"
+        exit 1
+    }
+    revision=$(git log -1 --format=%h -- 'e2e/fixtures/releases/*/time')
+fi
 revision=${revision:-HEAD}
 commit=$(git rev-parse --quiet --verify "$revision^{commit}") || {
     say "$revision is not a revision of this repository"
