@@ -4,18 +4,15 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-oldest_node=20.19
-
 skip() {
-    echo "Building the node without the web console: $1. The console requires Node.js $oldest_node or newer." >&2
+    echo "Building the node without the web console: $1. The console requires Node.js 20.19, or 22.12 or newer." >&2
     [ "${CI:-}" != true ]
     exit
 }
 
 command -v npm >/dev/null || skip "npm is not installed"
-node=$(node --version)
-[ "$(printf '%s\n%s\n' "$oldest_node" "${node#v}" | sort --version-sort | head -n 1)" = "$oldest_node" ] ||
-    skip "Node.js ${node#v} is too old"
+# Vite needs the versions that can require an ES module.
+node --eval 'process.exit(process.features.require_module ? 0 : 1)' || skip "Node.js $(node --version) is too old"
 
 built=dist/index.html
 if [ -e "$built" ]; then
