@@ -9,7 +9,7 @@ set -euo pipefail
 
 case $1 in
     cargo-deny | helm) packages=(cargo-deny=0.19.0 kubernetes-helm=3.19.0) ;;
-    kube* | etcd | coredns) packages=(kubernetes-{server,node,client}"=1.34.3" etcd=3.4.16 coredns=1.8.4) ;;
+    kube* | etcd | coredns) packages=(kubernetes-{server,node,client}"=${TRILITH_KUBERNETES_VERSION:-1.34.3}" etcd=3.4.16 coredns=1.8.4) ;;
     grpcurl) packages=(grpcurl=1.9.3) ;;
     buf) packages=(buf=1.66.0) ;;
     actionlint) packages=(actionlint=1.7.12) ;;

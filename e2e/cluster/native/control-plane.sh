@@ -10,7 +10,10 @@ start_control_plane() {
         --listen-client-urls http://127.0.0.1:12379 --advertise-client-urls http://127.0.0.1:12379 \
         --listen-peer-urls http://127.0.0.1:12380 --initial-advertise-peer-urls http://127.0.0.1:12380 \
         --initial-cluster default=http://127.0.0.1:12380
-    # Nodes read their zone from a label of their pod. Before Kubernetes 1.35, that needs a feature gate.
+    # Nodes read their zone from a label of their pod. Before Kubernetes 1.35, that needs a feature gate,
+    # which exists since 1.33.
+    local gates=PodTopologyLabelsAdmission=true
+    [[ $("$bin/kube-apiserver" --help) = *"${gates%=*}"* ]] || gates=AllAlpha=false
     spawn control-plane apiserver "$bin/kube-apiserver" --etcd-servers=http://127.0.0.1:12379 \
         --bind-address="$host" --advertise-address="$host" --secure-port=6443 \
         --tls-cert-file=pki/apiserver.crt --tls-private-key-file=pki/apiserver.key --client-ca-file=pki/ca.crt \
@@ -18,7 +21,7 @@ start_control_plane() {
         --service-account-key-file=pki/accounts.pub --service-account-signing-key-file=pki/accounts.key \
         --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --allow-privileged=true \
         --kubelet-client-certificate=pki/admin.crt --kubelet-client-key=pki/admin.key \
-        --kubelet-preferred-address-types=InternalIP --feature-gates=PodTopologyLabelsAdmission=true
+        --kubelet-preferred-address-types=InternalIP --feature-gates="$gates"
     await 240 native_kubectl get --raw /readyz
     # Machines are reported as NotReady after 40 s, so that the operator acts first.
     spawn control-plane controller-manager "$bin/kube-controller-manager" \

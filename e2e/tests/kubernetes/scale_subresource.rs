@@ -23,17 +23,25 @@ const MAX_DEVIATION_PERCENT: u64 = 25;
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.ensure_operator().await?;
+    quick_start(stage).await?;
     autoscaler(stage).await?;
     named_pool(stage).await?;
     stage.delete::<KVCluster>("orders").await?;
     idle_table(stage).await
 }
 
+/// The cluster of the README requires TLS and users. A command in one of its pods needs neither.
+async fn quick_start(stage: &Stage) -> anyhow::Result<()> {
+    stage.kubectl("apply -f examples/smallest.yaml").await?;
+    stage.await_ready("orders", "default").await?;
+    stage.kubectl("exec orders-main-0-0 -- trilith put a 1").await?;
+    stage.await_settled("orders").await?;
+    Ok(())
+}
+
 /// The autoscaler of the example enforces its minimum, which needs no metrics. The manifest of the
 /// cluster does not undo that.
 async fn autoscaler(stage: &Stage) -> anyhow::Result<()> {
-    stage.kubectl("apply -f examples/smallest.yaml").await?;
-    stage.await_settled("orders").await?;
     stage.kubectl("apply -f examples/autoscaler.yaml").await?;
     // The autoscaler asks for metrics only if it could read the size and the selector.
     let asks_for_metrics = |autoscaler: &HorizontalPodAutoscaler| {
