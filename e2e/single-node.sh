@@ -3,9 +3,9 @@
 
 node=
 
-# await_node DATA_FOLDER: fails if the node exits before it has the table `default`. The timeout only ends hangs.
+# await_node DATA_FOLDER TIMEOUT_SECONDS: waits until the node has the table `default`. Fails if it exits.
 await_node() {
-    local deadline=$((SECONDS + 600))
+    local deadline=$((SECONDS + $2))
     until trilith --endpoint "unix:$1/admin.sock" table describe default &>/dev/null; do
         kill -0 "$node" 2>/dev/null && [ "$SECONDS" -lt "$deadline" ] || return 1
         sleep 0.2

@@ -26,7 +26,7 @@ start_node() {
     "${node_command[@]}" --data "$work/data" --name smoke --create --port-offset "$offset" \
         --encryption-key "$work/key" &>>"$work/node.log" &
     node=$!
-    await_node "$work/data" || fail "the node did not start"
+    await_node "$work/data" 600 || fail "the node did not start"
 }
 
 run() { client "$@" >/dev/null || fail "trilith $*"; }
