@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use placement::{ClusterId, Move, Revision, TableName};
 use proptest::prelude::*;
+use proto::convert;
 use proto::v1::change_meta::Change;
 use proto::v1::{
     AdvanceMove, AlterTableRequest, CancelMove, ChangeMeta, DropTable, MetaVoters, Move as MoveMessage,
