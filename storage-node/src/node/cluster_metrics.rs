@@ -20,8 +20,9 @@ use crate::security::access::Action;
 const NODE_TIMEOUT: Duration = Duration::from_millis(800);
 /// A node whose pings have failed for this long is not asked.
 const MAX_PING_SILENCE: Duration = Duration::from_secs(1);
-/// The number of nodes that are asked at the same time. This limits the memory for their responses.
-const MAX_PARALLEL_CALLS: usize = 4;
+/// The number of nodes that are asked at the same time, if the request or a response can be large.
+const MAX_PARALLEL_LARGE_CALLS: usize = 4;
+const MAX_SMALL_REQUEST_BYTES: usize = 64 << 10;
 
 impl Member {
     /// All nodes of the cluster.
@@ -114,20 +115,50 @@ impl Member {
         nodes: Vec<NodeId>,
         request: C,
     ) -> impl Stream<Item = (NodeId, Option<C::Response>)> + Send {
+        let max_calls = max_parallel_calls(&request);
         let ask = move |node: NodeId| {
             let request = request.clone();
             async move { (node, self.ask_node(node, &request).await) }
         };
-        stream::iter(nodes).map(ask).buffer_unordered(MAX_PARALLEL_CALLS)
+        stream::iter(nodes).map(ask).buffer_unordered(max_calls)
     }
 
     /// None: the node does not respond in time.
-    pub(super) async fn ask_node<C: NodeCall>(&self, node: NodeId, request: &C) -> Option<C::Response> {
+    async fn ask_node<C: NodeCall>(&self, node: NodeId, request: &C) -> Option<C::Response> {
         // A node that has crashed would delay the response for the whole timeout.
         if node != self.node && self.is_silent(node) {
             return None;
         }
         let call = self.node_calls.call(node, request, NODE_TIMEOUT);
         tokio::time::timeout(NODE_TIMEOUT, call).await.ok()?.ok()
+    }
+}
+
+/// Small calls go to all nodes at once, so that the timeouts of slow nodes do not add up.
+fn max_parallel_calls<C: NodeCall>(request: &C) -> usize {
+    // Only strings, bytes and repeated fields have a destructor.
+    let has_fixed_size_response = !std::mem::needs_drop::<C::Response>();
+    let is_small = has_fixed_size_response && request.encoded_len() <= MAX_SMALL_REQUEST_BYTES;
+    if is_small { usize::MAX } else { MAX_PARALLEL_LARGE_CALLS }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::v1::{AwaitMessagesRequest, MessagePosition, ReportSubscribersRequest, ReportedSubscription};
+
+    use super::*;
+
+    #[test]
+    fn only_calls_that_can_be_large_wait_for_each_other() {
+        let positions = (0..1024).map(|bucket| MessagePosition { bucket, revision: u64::MAX }).collect();
+        assert_eq!(max_parallel_calls(&AwaitMessagesRequest { table: 1, positions }), usize::MAX);
+
+        let report = |count| ReportSubscribersRequest {
+            subscriptions: vec![ReportedSubscription::default(); count],
+            ..Default::default()
+        };
+        assert_eq!(max_parallel_calls(&report(10)), usize::MAX);
+        assert_eq!(max_parallel_calls(&report(100_000)), MAX_PARALLEL_LARGE_CALLS);
+        assert_eq!(max_parallel_calls(&MetricsRequest::default()), MAX_PARALLEL_LARGE_CALLS);
     }
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use futures::future::join_all;
 use placement::NodeId;
 use proto::convert::node_bytes;
 use proto::v1::{AwaitMessagesRequest, ExecuteRequest, ExecuteResponse, Failure, ReportSubscribersRequest};
@@ -45,9 +44,8 @@ impl Member {
         }
     }
 
-    /// Asks all nodes at once, so that the timeouts of slow nodes do not add up. The responses are empty.
     async fn await_messages(self: Arc<Self>, request: AwaitMessagesRequest) {
-        join_all(self.node_ids().into_iter().map(|node| self.ask_node(node, &request))).await;
+        self.ask_nodes(self.node_ids(), request).boxed().count().await;
     }
 
     /// Returns the nodes that need all subscriptions.
