@@ -55,8 +55,9 @@ check() {
             has_version "$version" go version || problems+=("Go $version or newer is missing: install it from https://go.dev/dl.")
             ;;
         node)
-            has npm && has_version 20.19 node --version ||
-                problems+=("Node.js 20.19 or newer is missing: install it from https://nodejs.org.")
+            # See storage-node/console/build.sh.
+            has npm && node --eval 'process.exit(process.features.require_module ? 0 : 1)' ||
+                problems+=("Node.js 20.19, or 22.12 or newer, is missing: install it from https://nodejs.org.")
             ;;
         nightly)
             rustup run nightly rustc --version >/dev/null 2>&1 ||
