@@ -136,9 +136,8 @@ soak: prerequisites ## Simulate ten thousand seeds at low priority; continues af
 .PHONY: verify
 verify: checks lints ## Check format, lints, dependencies, generated files, links, the chart, scripts and workflows
 
-# The part of `make verify` that compiles nothing.
 .PHONY: checks
-checks: prerequisites
+checks: prerequisites ## Run the part of `make verify` that compiles nothing
 	@cargo fmt --all --check
 	@cargo fmt --manifest-path e2e/models/Cargo.toml --check
 	@scripts/deny.sh

@@ -29,8 +29,8 @@ fn smallest() -> ValidCluster {
     cluster_of(json!({ "pools": [{ "name": "main" }] }))
 }
 
-/// A cluster with all fields set.
-fn everything() -> ValidCluster {
+/// The cluster of the snapshots, in which most fields differ from their defaults.
+fn customized() -> ValidCluster {
     cluster_of(json!({
         "image": "registry.example/trilith-node@sha256:00",
         "imagePullPolicy": "Always",
@@ -115,21 +115,21 @@ macro_rules! snapshot {
 fn services() {
     snapshot!("service_nodes", service::nodes(&smallest()));
     snapshot!("service_client", service::client(&smallest()));
-    snapshot!("service_client_everything", service::client(&everything()));
+    snapshot!("service_client_customized", service::client(&customized()));
 }
 
 #[test]
 fn stateful_sets() {
     let cluster = smallest();
     snapshot!("stateful_set", stateful_set(&cluster, pool(&cluster), &params(&cluster)));
-    let cluster = everything();
-    snapshot!("stateful_set_everything", stateful_set(&cluster, pool(&cluster), &params(&cluster)));
+    let cluster = customized();
+    snapshot!("stateful_set_customized", stateful_set(&cluster, pool(&cluster), &params(&cluster)));
 }
 
 #[test]
 fn the_rest() {
     let small = smallest();
-    let all = everything();
+    let all = customized();
     snapshot!("claim", claim::claim(&all, pool(&all), 10, all.uid, 100 << 30, true));
     snapshot!("config_map", config_map::config_map(&all));
     let sets = Seat::of_pool("main", 3).map(|seat| (seat, Set::default())).collect();
@@ -146,7 +146,7 @@ fn disabled_objects_are_not_built() {
     let small = smallest();
     assert!(network_policy::network_policy(&small, "trilith-system").is_none());
     assert!(service_monitor::service_monitor(&small).is_none());
-    assert!(service_account::service_account(&everything()).is_none());
+    assert!(service_account::service_account(&customized()).is_none());
     let one =
         cluster_of(json!({ "pools": [{ "name": "a", "replicas": 1 }, { "name": "b", "replicas": 0 }] }));
     assert!(
@@ -261,7 +261,7 @@ fn a_network_policy_without_clients_admits_none() {
 #[test]
 fn the_hash_of_inputs_never_changes() {
     let small = smallest();
-    let all = everything();
+    let all = customized();
     assert_eq!(inputs::hash(&small, pool(&small)), "40b04bd5c6");
     assert_eq!(inputs::hash(&all, pool(&all)), "7cc711134c");
 }

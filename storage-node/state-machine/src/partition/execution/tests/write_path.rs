@@ -70,7 +70,7 @@ fn a_new_ttl_does_not_log_a_large_value() {
 }
 
 /// `K` stands for a key, `N` for a number, and `V` for a value of which two fill a tree node.
-const LINES: [&str; 31] = [
+const LINES: &[&str] = &[
     "HSET K N V",
     "HMSET K V N",
     "HSETNX K N N",
@@ -105,7 +105,7 @@ const LINES: [&str; 31] = [
 ];
 
 fn line() -> impl Strategy<Value = String> {
-    (prop::sample::select(&LINES[..]), "[ab]", 0..4_u8).prop_map(|(line, key, number)| {
+    (prop::sample::select(LINES), "[ab]", 0..4_u8).prop_map(|(line, key, number)| {
         let number = number.to_string();
         let words = line.split(' ').map(|word| match word {
             "K" => key.clone(),
@@ -122,7 +122,7 @@ fn the_generated_lines_have_all_commands_that_keep_a_collection_open() {
     for command in commands::all().filter(|command| command.key_use == commands::spec::KeyUse::OneCollection)
     {
         let name = format!("{} ", command.name.to_uppercase());
-        assert!(LINES.iter().any(|line| line.starts_with(&name)), "{name}");
+        assert!(LINES.iter().any(|line| line.starts_with(&name)), "add {} to LINES", name.trim());
     }
 }
 
