@@ -49,6 +49,8 @@ pub struct Scheduler {
     policy: MovePolicy,
     /// How many requests this scheduler has made for the current step of each move.
     attempts: HashMap<(MoveId, MoveStage), u32>,
+    /// Since when each active split is known, by the id of its new partition.
+    split_starts: HashMap<PartitionId, Instant>,
     merges: MergeState,
     rebalancing: RebalancingState,
     /// When the groups and the disks were last inspected.
@@ -76,6 +78,7 @@ impl Scheduler {
             planner,
             policy: MovePolicy::default(),
             attempts: HashMap::new(),
+            split_starts: HashMap::new(),
             merges: MergeState::default(),
             rebalancing: RebalancingState::default(),
             last_inspection: None,

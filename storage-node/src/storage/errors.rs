@@ -68,7 +68,7 @@ impl Errors {
 
     /// The error of a write. Damage means that a compaction has failed. RocksDB then rejects all writes
     /// until it is opened again.
-    pub fn of_write(&self, what: &'static str, why: rocksdb::Error) -> StateError {
+    pub fn of_write(&self, what: &'static str, why: impl Into<String>) -> StateError {
         let error = self.of(what, why);
         if error.is_damage() {
             self.damage.restart.cancel();

@@ -26,8 +26,10 @@ const FILES_ON_DISK: u64 = 512;
 /// The largest compaction takes about this many files.
 const MAX_COMPACTION_FILES: u64 = 40;
 /// How many files in level 0 slow down and stop writes with a small disk or little memory. This keeps the
-/// first compaction small: it reads a block of each file at once. RocksDB's defaults are 20 and 36.
+/// first compaction small: it reads a block of each file at once.
 const LOW_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
+/// RocksDB's defaults for these numbers.
+const LEVEL0_TRIGGERS: (i32, i32) = (20, 36);
 /// Smaller memtables mean that the node has little memory.
 const SMALL_MEMTABLE_BYTES: usize = 32 << 20;
 /// A compaction keeps the index of its new file in memory. With long keys, that can be most of the file.
@@ -44,8 +46,6 @@ const MAX_PENDING_COMPACTION_BYTES: u64 = 64 << 30;
 
 /// A value of this size is stored in a blob file, so compactions move only its key.
 pub(super) const MIN_BLOB_BYTES: u64 = 4 << 10;
-/// RocksDB's default for the files in level 0 that slow down writes.
-const LEVEL0_SLOWDOWN_FILES: i32 = 20;
 /// A file is compacted soon if this many of its keys in a row are mostly deleted. Scans step over each of them.
 const DELETION_WINDOW_KEYS: usize = 1_024;
 /// A memtable is flushed if one move of an iterator steps over this many deleted keys in it.
@@ -62,6 +62,8 @@ const MEMTABLE_FILTER_RATIO: f64 = 0.01;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StallLimits {
     pub level0_files: u64,
+    /// With this many, writes stop.
+    pub level0_stop_files: u64,
     pub pending_compaction_bytes: u64,
 }
 
@@ -168,10 +170,9 @@ impl RocksStateOptions {
         self.adapt_to_disk_size(&mut options);
         options
             .set_soft_pending_compaction_bytes_limit(self.stall_limits().pending_compaction_bytes as usize);
-        if self.has_low_level0_triggers() {
-            options.set_level_zero_slowdown_writes_trigger(LOW_LEVEL0_TRIGGERS.0);
-            options.set_level_zero_stop_writes_trigger(LOW_LEVEL0_TRIGGERS.1);
-        }
+        let (slowdown, stop) = self.level0_triggers();
+        options.set_level_zero_slowdown_writes_trigger(slowdown);
+        options.set_level_zero_stop_writes_trigger(stop);
         self.separate_large_values(&mut options, &cache);
         options.add_compact_on_deletion_collector_factory(
             DELETION_WINDOW_KEYS,
@@ -200,17 +201,18 @@ impl RocksStateOptions {
     }
 
     pub(super) fn stall_limits(&self) -> StallLimits {
-        let level0 =
-            if self.has_low_level0_triggers() { LOW_LEVEL0_TRIGGERS.0 } else { LEVEL0_SLOWDOWN_FILES };
+        let (slowdown, stop) = self.level0_triggers();
         let pending = self.disk_bytes.map_or(u64::MAX, |disk| disk / PENDING_COMPACTION_DIVISOR);
         StallLimits {
-            level0_files: level0.unsigned_abs().into(),
+            level0_files: slowdown.unsigned_abs().into(),
+            level0_stop_files: stop.unsigned_abs().into(),
             pending_compaction_bytes: pending.min(MAX_PENDING_COMPACTION_BYTES),
         }
     }
 
-    fn has_low_level0_triggers(&self) -> bool {
-        self.disk_bytes.is_some_and(|disk| file_bytes(disk) < FILE_BYTES) || self.has_little_memory()
+    fn level0_triggers(&self) -> (i32, i32) {
+        let has_small_disk = self.disk_bytes.is_some_and(|disk| file_bytes(disk) < FILE_BYTES);
+        if has_small_disk || self.has_little_memory() { LOW_LEVEL0_TRIGGERS } else { LEVEL0_TRIGGERS }
     }
 
     /// No blob file is rewritten until [`collect_garbage`](super::StateFiles::collect_garbage) asks for it.

@@ -290,6 +290,10 @@ impl StateEngine for ReadCache {
         self.engine.flush()
     }
 
+    fn flush_urgently(&self) -> StateResult<()> {
+        self.engine.flush_urgently()
+    }
+
     fn key_ranges_of(&self, files: &[PathBuf]) -> StateResult<Vec<KeyRange>> {
         self.engine.key_ranges_of(files)
     }

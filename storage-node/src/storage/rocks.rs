@@ -12,8 +12,8 @@ use encryption::Cipher;
 use parking_lot::Mutex;
 use rocksdb::properties::AGGREGATED_TABLE_PROPERTIES;
 use rocksdb::{
-    BottommostLevelCompaction, CompactOptions, DB, ErrorKind, FlushOptions, IngestExternalFileOptions,
-    LiveFile, Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, CompactOptions, DB, ErrorKind, IngestExternalFileOptions, LiveFile, Options,
+    ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
 };
 use state_machine::engine::{
     Change, Changes, PinnedState, StateEngine, StateError, StateIterator, StateResult, StateView,
@@ -21,6 +21,7 @@ use state_machine::engine::{
 use state_machine::keys::{self, KeyRange};
 
 use self::blobs::BlobSizes;
+use self::flushes::FlushQueue;
 use self::iterator::{ReadBudget, RocksIterator};
 use self::pinned::{RocksPinned, Shared, bounded};
 use self::read_latency::ReadLatency;
@@ -30,6 +31,7 @@ use crate::seams::{clock, threads};
 
 mod blobs;
 mod files;
+mod flushes;
 mod iterator;
 mod pinned;
 mod read_latency;
@@ -67,6 +69,8 @@ pub struct RocksState {
     shared: Arc<Shared>,
     import_options: Options,
     stall_limits: StallLimits,
+    flushes: FlushQueue,
+    urgent_flushes: FlushQueue,
     /// The fraction of the blob files that compactions rewrite.
     blob_cutoff: Mutex<f64>,
     read_latency: ReadLatency,
@@ -77,6 +81,10 @@ impl RocksState {
     /// and has its recorded size.
     pub fn open(path: &Path, chosen: RocksStateOptions) -> StateResult<Arc<Self>> {
         let options = chosen.database();
+        Self::open_with(path, chosen, options)
+    }
+
+    fn open_with(path: &Path, chosen: RocksStateOptions, options: Options) -> StateResult<Arc<Self>> {
         let errors = Arc::new(Errors::new(path, Arc::clone(&chosen.damage)));
         let db = Arc::new(DB::open(&options, path).map_err(|why| errors.of_open(why))?);
         let mut no_wal = WriteOptions::default();
@@ -97,6 +105,8 @@ impl RocksState {
             blocking_writes: AtomicU64::new(0),
             import_options: chosen.imports(&options),
             stall_limits: chosen.stall_limits(),
+            flushes: FlushQueue::default(),
+            urgent_flushes: FlushQueue::default(),
             blob_cutoff: Mutex::new(0.0),
             read_latency: ReadLatency::default(),
             errors: Arc::clone(&errors),
@@ -306,7 +316,7 @@ impl StateEngine for RocksState {
     }
 
     fn max_write_rate(&self) -> Option<u64> {
-        let StallLimits { level0_files, pending_compaction_bytes } = self.stall_limits;
+        let StallLimits { level0_files, pending_compaction_bytes, .. } = self.stall_limits;
         let compacts = self.compactions.load(Ordering::Relaxed);
         let level0 = level0_files.saturating_sub(self.level0_files() + 1) as usize;
         let steps_left = [
@@ -319,11 +329,11 @@ impl StateEngine for RocksState {
     }
 
     fn flush(&self) -> StateResult<()> {
-        let mut options = FlushOptions::default();
-        options.set_wait(true);
-        self.db.flush_opt(&options).map_err(self.write_failed("cannot be flushed"))?;
-        self.update_blob_sizes();
-        Ok(())
+        self.flushes.run(|| self.flush_memtables(false))
+    }
+
+    fn flush_urgently(&self) -> StateResult<()> {
+        self.urgent_flushes.run(|| self.flush_memtables(!self.would_flush_stop_writes()))
     }
 
     /// The Rust bindings cannot read a single SST file. So a temporary database ingests hard links

@@ -265,8 +265,13 @@ pub trait StateEngine: StateView + fmt::Debug + 'static {
         self.pin()
     }
 
-    /// Flushes everything written before the call.
+    /// Flushes everything written before the call. It waits while compactions are behind.
     fn flush(&self) -> StateResult<()>;
+
+    /// A flush for which operations wait. It may slow down writes instead of waiting for compactions.
+    fn flush_urgently(&self) -> StateResult<()> {
+        self.flush()
+    }
 
     /// The key range that each of these files would replace, in any order. The files are not
     /// changed.

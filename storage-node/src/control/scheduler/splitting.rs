@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use placement::{BucketRange, NodeId, Partition, PartitionId};
@@ -16,10 +17,17 @@ use state_machine::partition::{ItemLayout, ItemOrder};
 
 use super::{MAX_CONCURRENT_STEPS, Scheduler};
 use crate::control::meta_leader::ClusterView;
+use crate::seams::clock;
+
+/// How long a split waits for replicas that cannot flush. It blocks the moves of its partition meanwhile.
+const MAX_FLUSH_WAIT: Duration = Duration::from_secs(60);
 
 impl Scheduler {
     /// Advances the active splits, and starts new ones. Returns whether there are any.
-    pub(super) async fn split(&self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
+    pub(super) async fn split(&mut self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
+        let start_of = |child| self.split_starts.get(&child).copied().unwrap_or_else(clock::now);
+        self.split_starts =
+            state.active_splits().map(|(_, split)| (split.child, start_of(split.child))).collect();
         let alive = view.alive();
         let orders = next_splits(state);
         if orders.is_empty() && state.active_splits().next().is_none() {
@@ -66,7 +74,12 @@ impl Scheduler {
             return;
         }
         if split_at(&report).is_none() {
-            self.flush_replicas(partition, alive).await;
+            let flushed = self.flush_replicas(partition, alive).await;
+            let waited = clock::now().duration_since(self.split_starts[&pending.child]);
+            if waits_for_flushes(partition, alive, flushed, waited) {
+                tracing::debug!(partition = %partition.id, "a split is waiting: no majority has flushed");
+                return;
+            }
             let BucketRange { last, .. } = partition.buckets;
             let split = Split {
                 child: pending.child.0,
@@ -94,8 +107,8 @@ impl Scheduler {
     }
 
     /// Flushes all replicas, so that the split or merge has little left to write while operations
-    /// wait. Returns whether all replicas have flushed what they had applied.
-    pub(super) async fn flush_replicas(&self, partition: &Partition, alive: &BTreeSet<NodeId>) -> bool {
+    /// wait. Returns how many voters have flushed what they had applied.
+    pub(super) async fn flush_replicas(&self, partition: &Partition, alive: &BTreeSet<NodeId>) -> usize {
         let nodes = partition.voters().map(|voter| voter.node).filter(|node| alive.contains(node));
         let nodes: Vec<NodeId> = nodes.collect();
         let flushes = nodes.into_iter().map(|node| {
@@ -106,8 +119,21 @@ impl Scheduler {
             }
         });
         let flushed: Vec<bool> = stream::iter(flushes).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
-        flushed.len() == partition.replicas.len() && flushed.into_iter().all(|is_flushed| is_flushed)
+        flushed.into_iter().filter(|is_flushed| *is_flushed).count()
     }
+}
+
+/// The new partition is unavailable until a majority has flushed again, so a split waits while flushes are slow.
+/// It never delays the replacement of a lost replica.
+fn waits_for_flushes(
+    partition: &Partition,
+    alive: &BTreeSet<NodeId>,
+    flushed: usize,
+    waited: Duration,
+) -> bool {
+    let has_majority = flushed > partition.voters().count() / 2;
+    let are_all_alive = partition.voters().all(|voter| alive.contains(&voter.node));
+    !has_majority && are_all_alive && waited < MAX_FLUSH_WAIT
 }
 
 /// Whether the items of a partition have moved to their buckets. A split cannot be aborted, and blocks the moves of
@@ -122,12 +148,30 @@ fn is_stored_by_bucket(report: &GroupReport) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use placement::{Replica, ReplicaId, Role};
     use proto::v1::ReportRequest;
     use state_machine::meta::reports::Reports;
     use state_machine::partition::Descriptor;
 
     use super::*;
     use crate::raft::tests::replica_node::descriptor;
+
+    #[test]
+    fn a_split_waits_for_flushes_only_for_a_limited_time_and_with_all_replicas() {
+        let node = |number| NodeId::from_bytes(&[number; 16]).unwrap();
+        let voter =
+            |number: u8| Replica { id: ReplicaId(number.into()), node: node(number), role: Role::Voter };
+        let Descriptor { table, buckets, epoch, .. } = descriptor();
+        let replicas = (1..=3).map(voter).collect();
+        let partition = Partition { id: PartitionId(1), table, buckets, epoch, replicas };
+        let waits = |alive, flushed, waited| {
+            waits_for_flushes(&partition, &(1..=alive).map(node).collect(), flushed, waited)
+        };
+        assert!(waits(3, 1, Duration::ZERO));
+        assert!(!waits(3, 2, Duration::ZERO));
+        assert!(!waits(2, 1, Duration::ZERO));
+        assert!(!waits(3, 1, MAX_FLUSH_WAIT));
+    }
 
     #[test]
     fn a_split_starts_only_while_all_items_are_in_their_buckets() {

@@ -44,7 +44,8 @@ impl Group {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.flush().await
+        let engine = Arc::clone(&self.engine);
+        Ok(threads::blocking(move || engine.flush_urgently()).await?)
     }
 
     /// Flushes everything that was applied before this call.

@@ -57,7 +57,7 @@ impl Groups {
         if initial_state != InitialState::Empty && self.has_state(group)? {
             // After the flush, the replica depends neither on the log of another partition nor on a backup.
             let engine = Arc::clone(&self.parts.engine);
-            threads::blocking(move || engine.flush()).await?;
+            threads::blocking(move || engine.flush_urgently()).await?;
         } else if self.has_other_owner(group, &record)? {
             self.has_waiting_replicas.store(true, Ordering::Release);
             return Ok(());
