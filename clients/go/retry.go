@@ -198,7 +198,11 @@ func finalError(effect effect, history attemptHistory, failure attemptFailure) *
 		isAnswer = verdict != busy && verdict != redirected && verdict != ambiguous
 	}
 	if history.ambiguous > 0 && !isAnswer {
-		return &Error{Kind: ErrOutcomeUnknown, Reason: ReasonOutcomeUnknown, Message: failure.GetMessage()}
+		message := failure.GetMessage()
+		if verdict != ambiguous {
+			message = "an earlier attempt may have been applied; the last attempt failed: " + message
+		}
+		return &Error{Kind: ErrOutcomeUnknown, Reason: ReasonOutcomeUnknown, Message: message}
 	}
 	switch failure.origin {
 	case notSent:

@@ -265,7 +265,10 @@ pub fn final_error(effect: Effect, history: &AttemptHistory, failure: &AttemptFa
         Effect::Sequenced | Effect::NotIdempotent => failure.verdict() == Verdict::Invalid,
     };
     if history.is_ambiguous() && !is_answer {
-        return Error::OutcomeUnknown(failure.message().to_owned());
+        // The message of the last attempt may say that nothing was done.
+        let earlier = "an earlier attempt may have been applied; the last attempt failed: ";
+        let prefix = if failure.verdict() == Verdict::Ambiguous { "" } else { earlier };
+        return Error::OutcomeUnknown(format!("{prefix}{}", failure.message()));
     }
     match failure {
         AttemptFailure::NoResponse(why) => Error::DeadlineExceeded(why.clone().into()),

@@ -192,7 +192,11 @@ export function finalError(
     effect === 'read_only' ||
     kind === 'invalid' ||
     (effect === 'idempotent' && kind !== 'retryable' && kind !== 'ambiguous');
-  if (history.ambiguous > 0 && !isAnswer) return new OutcomeUnknownError(failure.message);
+  if (history.ambiguous > 0 && !isAnswer) {
+    const earlier = 'an earlier attempt may have been applied; the last attempt failed: ';
+    const prefix = kind === 'ambiguous' ? '' : earlier;
+    return new OutcomeUnknownError(prefix + failure.message);
+  }
   if (failure.cause === 'no_response') return new DeadlineExceededError(failure.message);
   const { error } = failure;
   // An operation without side effects has no unknown outcome.

@@ -248,7 +248,8 @@ impl MetaClient {
                     // Such a rejection says nothing about an earlier attempt.
                     let is_unknown = failure.is_transient() && may_be_executed && *effect != Effect::ReadOnly;
                     return Err(if is_unknown {
-                        failure::outcome_unknown(&failure.message)
+                        let earlier = "an earlier attempt may have been applied; the last attempt failed";
+                        failure::outcome_unknown(&format!("{earlier}: {}", failure.message))
                     } else {
                         failure
                     });

@@ -238,7 +238,9 @@ def final_error(effect: Effect, history: History, failure: Failure) -> errors.Er
         # If its repetition is rejected, it has certainly not had its effect.
         is_answer = verdict not in (_Verdict.BUSY, _Verdict.REDIRECTED, _Verdict.AMBIGUOUS)
     if history.ambiguous and not is_answer:
-        return errors.OutcomeUnknown(failure.message)
+        earlier = "an earlier attempt may have been applied; the last attempt failed: "
+        prefix = "" if verdict is _Verdict.AMBIGUOUS else earlier
+        return errors.OutcomeUnknown(prefix + failure.message)
     if failure.kind == "no_response":
         return errors.DeadlineExceeded(failure.message)
     error = failure.error()

@@ -26,6 +26,16 @@ fn the_error_names_the_cause() {
 }
 
 #[test]
+fn an_unknown_outcome_names_the_earlier_attempt() {
+    let refused = AttemptFailure::NotSent("refused".into());
+    let mut history = AttemptHistory::default();
+    history.record(&broken());
+    history.record(&refused);
+    let message = "an earlier attempt may have been applied; the last attempt failed: refused";
+    assert_eq!(final_error(Effect::Sequenced, &history, &refused), Error::OutcomeUnknown(message.into()));
+}
+
+#[test]
 fn only_attempts_that_may_have_been_applied_count_as_ambiguous() {
     let mut history = AttemptHistory::default();
     let redirected = AttemptFailure::Rejected(proto::failure::not_leader(PartitionId(1), None, "b:1".into()));

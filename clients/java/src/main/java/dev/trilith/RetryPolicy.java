@@ -221,7 +221,9 @@ final class RetryPolicy {
             case REDIRECTED, BUSY, AMBIGUOUS -> false;
         };
         if (history.ambiguous > 0 && !isAnswer) {
-            return new TrilithException.OutcomeUnknown(failure.why());
+            String earlier = "an earlier attempt may have been applied; the last attempt failed: ";
+            String prefix = failure.verdict() == Verdict.AMBIGUOUS ? "" : earlier;
+            return new TrilithException.OutcomeUnknown(prefix + failure.why());
         }
         if (failure.kind() == FailureKind.NO_RESPONSE) {
             return new TrilithException.DeadlineExceeded(failure.why());
