@@ -1,6 +1,6 @@
 //! The partition map: which partition owns which buckets, and which nodes have its replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bucket::{Bucket, BucketCount, BucketRange};
 use crate::id::{Epoch, NodeId, PartitionId, ReplicaId, Revision, TableId, TableName};
@@ -168,6 +168,11 @@ impl Partition {
     /// The replicas that vote.
     pub fn voters(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().filter(|replica| replica.role == Role::Voter)
+    }
+
+    /// Whether a majority of the voters is on these nodes.
+    pub fn has_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        self.voters().filter(|voter| nodes.contains(&voter.node)).count() * 2 > self.voters().count()
     }
 
     /// The replica on a node.

@@ -162,7 +162,7 @@ impl Scheduler {
                 // After a flush, the freeze has little left to write while operations wait. It also
                 // detects a node that has just failed.
                 let flushed = self.flush_replicas(merge.upper, merge.alive).await;
-                (flushed == merge.upper.replicas.len()).then_some(Stage::Freezing)
+                (flushed.len() == merge.upper.replicas.len()).then_some(Stage::Freezing)
             }
             GatherStep::Wait(why) => {
                 tracing::debug!(partition = %merge.upper.id, why, "a merge is waiting");

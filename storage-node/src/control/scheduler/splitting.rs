@@ -76,7 +76,7 @@ impl Scheduler {
         if split_at(&report).is_none() {
             let flushed = self.flush_replicas(partition, alive).await;
             let waited = clock::now().duration_since(self.split_starts[&pending.child]);
-            if waits_for_flushes(partition, alive, flushed, waited) {
+            if waits_for_flushes(partition, alive, &flushed, waited) {
                 tracing::debug!(partition = %partition.id, "a split is waiting: no majority has flushed");
                 return;
             }
@@ -107,19 +107,24 @@ impl Scheduler {
     }
 
     /// Flushes all replicas, so that the split or merge has little left to write while operations
-    /// wait. Returns how many voters have flushed what they had applied.
-    pub(super) async fn flush_replicas(&self, partition: &Partition, alive: &BTreeSet<NodeId>) -> usize {
+    /// wait. Returns the nodes of the voters that have flushed what they had applied.
+    pub(super) async fn flush_replicas(
+        &self,
+        partition: &Partition,
+        alive: &BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
         let nodes = partition.voters().map(|voter| voter.node).filter(|node| alive.contains(node));
         let nodes: Vec<NodeId> = nodes.collect();
         let flushes = nodes.into_iter().map(|node| {
             let step = Some(Asked::Flush(true));
             let request = ChangeReplicasRequest { group: partition.id.0, step, configuration: None };
             async move {
-                self.request_change(node, request).await.is_some_and(|response| response.rejection.is_empty())
+                let response = self.request_change(node, request).await?;
+                response.rejection.is_empty().then_some(node)
             }
         });
-        let flushed: Vec<bool> = stream::iter(flushes).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
-        flushed.into_iter().filter(|is_flushed| *is_flushed).count()
+        let flushed: Vec<_> = stream::iter(flushes).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
+        flushed.into_iter().flatten().collect()
     }
 }
 
@@ -128,12 +133,11 @@ impl Scheduler {
 fn waits_for_flushes(
     partition: &Partition,
     alive: &BTreeSet<NodeId>,
-    flushed: usize,
+    flushed: &BTreeSet<NodeId>,
     waited: Duration,
 ) -> bool {
-    let has_majority = flushed > partition.voters().count() / 2;
     let are_all_alive = partition.voters().all(|voter| alive.contains(&voter.node));
-    !has_majority && are_all_alive && waited < MAX_FLUSH_WAIT
+    !partition.has_majority(flushed) && are_all_alive && waited < MAX_FLUSH_WAIT
 }
 
 /// Whether the items of a partition have moved to their buckets. A split cannot be aborted, and blocks the moves of
@@ -164,9 +168,9 @@ mod tests {
         let Descriptor { table, buckets, epoch, .. } = descriptor();
         let replicas = (1..=3).map(voter).collect();
         let partition = Partition { id: PartitionId(1), table, buckets, epoch, replicas };
-        let waits = |alive, flushed, waited| {
-            waits_for_flushes(&partition, &(1..=alive).map(node).collect(), flushed, waited)
-        };
+        let nodes = |count: u8| -> BTreeSet<NodeId> { (1..=count).map(node).collect() };
+        let waits =
+            |alive, flushed, waited| waits_for_flushes(&partition, &nodes(alive), &nodes(flushed), waited);
         assert!(waits(3, 1, Duration::ZERO));
         assert!(!waits(3, 2, Duration::ZERO));
         assert!(!waits(2, 1, Duration::ZERO));

@@ -8,7 +8,7 @@ use proto::v1::status_response::Health;
 use proto::v1::{Problem, StatusResponse};
 
 use super::problems::members;
-use super::reports::{ObservedReports, has_majority};
+use super::reports::ObservedReports;
 use super::state::MetaState;
 
 /// Nodes that restart are back within this time, and a recovery can lose data.
@@ -83,7 +83,7 @@ pub(super) fn blocked_partitions(state: &MetaState, observed: &ObservedReports<'
     nodes.extend(observed.awaited(state.map()));
     let partitions = state.map().partitions.values();
     let visible = partitions.filter(|partition| !state.is_being_restored(partition.table));
-    visible.filter(|partition| !has_majority(partition, &nodes)).count() as u64
+    visible.filter(|partition| !partition.has_majority(&nodes)).count() as u64
 }
 
 #[cfg(test)]

@@ -7,8 +7,6 @@ use std::collections::BTreeSet;
 
 use placement::{NodeId, Partition, PartitionMap};
 
-use super::reports::has_majority;
-
 /// How a node is cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Isolation {
@@ -45,9 +43,9 @@ pub fn check(
 /// remaining nodes with votes are not more.
 fn can_serve(map: &PartitionMap, meta: &Partition, nodes: &BTreeSet<NodeId>) -> bool {
     if map.partitions.is_empty() {
-        return has_majority(meta, nodes);
+        return meta.has_majority(nodes);
     }
-    let available = map.partitions.values().filter(|partition| has_majority(partition, nodes)).count();
+    let available = map.partitions.values().filter(|partition| partition.has_majority(nodes)).count();
     let has_half_of_the_voters = || {
         let voters = map.partitions.values().flat_map(Partition::voters);
         let voters: BTreeSet<NodeId> = voters.map(|voter| voter.node).collect();

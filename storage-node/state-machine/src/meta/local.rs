@@ -15,7 +15,6 @@ use super::problems::{
     PartitionHealth, ProblemList, ReportedProblems, Subject, Symptom, load_symptoms, operation_symptoms,
     partition_symptoms, wanted_replicas,
 };
-use super::reports::has_majority;
 use super::status::{PartitionCounts, Responder, assigned_replicas};
 
 /// The kinds of problems that a node checks for the whole cluster.
@@ -53,7 +52,7 @@ pub fn status(
     });
     let nodes = nodes.collect();
     let health = |partition: &Partition| PartitionHealth {
-        has_leader: has_majority(partition, &reachable),
+        has_leader: partition.has_majority(&reachable),
         healthy: partition.voters().filter(|voter| reachable.contains(&voter.node)).count(),
         wanted: wanted_replicas(map.map(), partition),
     };
@@ -80,7 +79,7 @@ pub fn status(
         ..StatusResponse::default()
     };
     response.health = health::assess(&response.problems, false, counts.without_leader).into();
-    response.summary = summary(&response, has_majority(map.meta(), &reachable));
+    response.summary = summary(&response, map.meta().has_majority(&reachable));
     response
 }
 

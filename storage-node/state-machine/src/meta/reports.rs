@@ -260,7 +260,7 @@ impl Reports {
         alive: &BTreeSet<NodeId>,
     ) -> bool {
         let groups = self.groups(alive);
-        partitions.any(|partition| groups.leader(partition.id).is_none() && has_majority(partition, alive))
+        partitions.any(|partition| groups.leader(partition.id).is_none() && partition.has_majority(alive))
     }
 
     /// The common time of these nodes; none: fewer than two nodes have reported, and the cluster
@@ -291,11 +291,6 @@ impl ObservedReports<'_> {
         let missing = members(map).map(|node| node.id).filter(|node| !alive.contains(node));
         missing.filter(|node| self.reports.silence_ms(*node, self.now_ms) <= self.alive_within_ms).collect()
     }
-}
-
-/// Whether a majority of a partition's voters is on these nodes.
-pub(super) fn has_majority(partition: &Partition, nodes: &BTreeSet<NodeId>) -> bool {
-    partition.voters().filter(|voter| nodes.contains(&voter.node)).count() * 2 > partition.voters().count()
 }
 
 /// The common time of several nodes. Each node gives its wall clock time, and the time that it

@@ -21,7 +21,7 @@ use proto::v1::{
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
-use super::reports::{ObservedReports, has_majority};
+use super::reports::ObservedReports;
 use super::state::{CommandOutcome, MetaState};
 use super::status;
 
@@ -180,7 +180,7 @@ pub fn restore_progress(
         let silence_ms = |node: NodeId| observed.reports.silence_ms(node, observed.now_ms);
         let silent = partition.voters().find(|voter| silence_ms(voter.node) > observed.alive_within_ms);
         if progress.problem.is_empty()
-            && let Some(voter) = silent.filter(|_| !has_majority(partition, &alive))
+            && let Some(voter) = silent.filter(|_| !partition.has_majority(&alive))
         {
             progress.problem = format!("{} does not respond", state.name_of(voter.node));
         }
