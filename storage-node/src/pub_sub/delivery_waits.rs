@@ -11,7 +11,7 @@ use placement::TableId;
 use proto::v1::{AwaitMessagesRequest, MessagePosition};
 use tokio_util::sync::CancellationToken;
 
-use crate::seams::tasks;
+use crate::seams::fatal;
 
 /// The next batch of each table. A table has an entry for as long as a task makes its calls.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl DeliveryWaits {
         let mut batches = self.0.lock();
         let batch = batches.entry(table).or_insert_with(|| {
             // The calls must not depend on one publisher, whose connection may stall or close.
-            tasks::spawn_detached("delivery waits", Arc::clone(self).send_batches(table, call_nodes));
+            tokio::spawn(fatal::stop_on_panic(Arc::clone(self).send_batches(table, call_nodes)));
             Batch::default()
         });
         let revision = batch.revisions.entry(position.bucket).or_default();

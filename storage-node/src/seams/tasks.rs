@@ -21,7 +21,7 @@ impl Tasks {
 
     /// Spawns a task that ends when its work is done.
     pub fn spawn_finite(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.lock().push(spawn_detached(name, task));
+        self.0.lock().push(tokio::spawn(run(name, Box::pin(task))));
     }
 
     /// Aborts all tasks, and waits until they have ended.
@@ -30,11 +30,6 @@ impl Tasks {
         tasks.iter().for_each(JoinHandle::abort);
         futures::future::join_all(tasks).await;
     }
-}
-
-/// Spawns a short task that the shutdown does not wait for.
-pub fn spawn_detached(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    tokio::spawn(run(name, Box::pin(task)))
 }
 
 /// With one type for all tasks, the code of tokio that runs them is compiled once.
