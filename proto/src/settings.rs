@@ -205,8 +205,9 @@ macro_rules! settings {
                 Node log_format: LogFormat = "auto";
                 /// The log level: error, warn, info, debug or trace. It can be set by module, such as
                 /// `info,storage_node::raft=debug`.
-                // openraft logs every step, and a warning for every request that a peer does not answer.
-                Live log_level: Filter = "info,openraft=error";
+                // openraft logs every step, and a warning for every request that a peer does not answer. Its
+                // module `raft` logs the errors that it returns, also those of a replica that was stopped on purpose.
+                Live log_level: Filter = "info,openraft=error,openraft::raft=off";
                 /// Operations that take at least this long are logged, with the time spent in each step.
                 Live slow_operation: OrOff<Time> = "500ms";
                 /// The OpenTelemetry collector that receives traces, with OTLP over gRPC.
