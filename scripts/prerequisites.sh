@@ -55,9 +55,8 @@ check() {
             has_version "$version" go version || problems+=("Go $version or newer is missing: install it from https://go.dev/dl.")
             ;;
         node)
-            # See storage-node/console/build.sh.
-            has npm && node --eval 'process.exit(process.features.require_module ? 0 : 1)' ||
-                problems+=("Node.js 20.19, or 22.12 or newer, is missing: install it from https://nodejs.org.")
+            local problem
+            problem=$(storage-node/console/check-node.sh) || problems+=("$problem")
             ;;
         nightly)
             rustup run nightly rustc --version >/dev/null 2>&1 ||

@@ -5,14 +5,12 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
 skip() {
-    echo "Building the node without the web console: $1. The console requires Node.js 20.19, or 22.12 or newer." >&2
+    echo "Building the node without the web console: $1" >&2
     [ "${CI:-}" != true ]
     exit
 }
 
-command -v npm >/dev/null || skip "npm is not installed"
-# Vite needs the versions that can require an ES module.
-node --eval 'process.exit(process.features.require_module ? 0 : 1)' || skip "Node.js $(node --version) is too old"
+problem=$(./check-node.sh) || skip "$problem"
 
 built=dist/index.html
 if [ -e "$built" ]; then
@@ -20,7 +18,7 @@ if [ -e "$built" ]; then
     [ -n "$newer" ] || exit 0
 fi
 first=$([ -e "$built" ] || echo yes)
-npm ci --no-audit --no-fund --loglevel=error >/dev/null || skip "npm cannot download the packages"
+npm ci --no-audit --no-fund --loglevel=error >/dev/null || skip "npm cannot download the packages."
 npm run --silent build
 # Vite may leave index.html unchanged, but its time must be newer than the sources.
 touch "$built"
