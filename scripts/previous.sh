@@ -11,7 +11,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/trilith
 out=$cache/previous
 programs=(trilith-node trilith-operator trilith)
-sources=(.cargo Cargo.lock Cargo.toml cli clients/rust crds operator proto storage-node)
+sources=(.cargo Cargo.lock Cargo.toml cli clients/rust crds issuer operator proto storage-node)
 
 say() { printf 'previous: %s\n' "$*" >&2; }
 
@@ -44,7 +44,8 @@ if [ -z "$revision" ]; then
         say "the last release is not in this shallow clone: run git fetch --unshallow"
         exit 1
     }
-    revision=$(git log -1 --format=%h -- 'e2e/fixtures/releases/*/time')
+    # The history also has fixtures that were deleted.
+    revision=$(git ls-files 'e2e/fixtures/releases/*/time' | xargs -r git log -1 --format=%h --)
 fi
 revision=${revision:-HEAD}
 commit=$(git rev-parse --quiet --verify "$revision^{commit}") || {
