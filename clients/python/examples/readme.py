@@ -6,7 +6,8 @@ import trilith
 db = trilith.Client()  # The nodes in TRILITH_ENDPOINT, or 127.0.0.1:7400.
 db.put_json("session/7", {"user": "ann"}, ttl=3600)
 with db.lock("{invoices}/lock") as lock:
-    db.txn(when=[lock.guard], then=[trilith.Add("{invoices}/number")])
+    if not db.txn(when=[lock.guard], then=[trilith.Add("{invoices}/number")]):
+        print("The lock was lost, so nothing was written.")
 # [end]
 assert db.exists("session/7")
 assert db.exists("{invoices}/number")
