@@ -22,6 +22,8 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -50,8 +52,8 @@ mod wire;
 mod workload;
 mod world;
 
-/// A run takes seconds of real time, and a few minutes on an overloaded machine.
-const MAX_REAL_TIME: Duration = Duration::from_secs(600);
+/// A run fails if simulated time does not advance for this long. It only ends hangs.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,19 +94,23 @@ fn run_on_thread(
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     let folder = folder.context("cannot create a folder for the nodes")?;
     let (running, ended) = mpsc::channel::<()>();
+    let has_advanced = Arc::new(AtomicBool::new(false));
+    let trace = Trace::new(Arc::clone(&has_advanced));
     let simulated = move || {
         let _running = running;
         panics::capture();
-        let trace = Rc::new(Trace::default());
+        let trace = Rc::new(trace);
         let wrong = run(folder.path(), &trace).err();
         let (lines, sum) = trace.end();
         Outcome { error: wrong.map(|wrong| format!("{wrong:#}")), lines, checksum: sum }
     };
     // `entropy.c` recognises a run by the name of its thread, and derives its seed from it.
     let thread = thread::Builder::new().name(seed.to_string()).spawn(simulated)?;
-    if ended.recv_timeout(MAX_REAL_TIME) == Err(RecvTimeoutError::Timeout) {
-        let error = Some("simulated time stands still: a task does not yield".to_owned());
-        return Ok(Outcome { error, lines: Vec::new(), checksum: 0 });
+    while ended.recv_timeout(STALL_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+        if !has_advanced.swap(false, Ordering::Relaxed) {
+            let error = Some("simulated time stands still: a task does not yield".to_owned());
+            return Ok(Outcome { error, lines: Vec::new(), checksum: 0 });
+        }
     }
     thread.join().map_err(|_| anyhow!("the simulation itself panicked"))
 }

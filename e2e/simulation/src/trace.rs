@@ -3,21 +3,30 @@
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The trace of a run.
 #[derive(Debug, Default)]
 pub struct Trace {
     now: Cell<Duration>,
+    /// Each tick sets this. The thread that waits for the run clears it, and so detects a hang.
+    has_advanced: Arc<AtomicBool>,
     lines: RefCell<Vec<String>>,
     /// The checksum of all events. `DefaultHasher::default` uses constant keys.
     checksum: RefCell<DefaultHasher>,
 }
 
 impl Trace {
+    pub fn new(has_advanced: Arc<AtomicBool>) -> Self {
+        Self { has_advanced, ..Self::default() }
+    }
+
     /// Sets the current simulated time.
     pub fn at(&self, now: Duration) {
         self.now.set(now);
+        self.has_advanced.store(true, Ordering::Relaxed);
     }
 
     /// Adds a line.
