@@ -4,6 +4,9 @@
 //!
 //! A connection yields after it has received requests, and before it sends replies. So the connections of a thread
 //! take each step together. Its code stays in the caches of the processor, and clients are woken less often.
+//!
+//! A future is as large as its largest branch, and each `await` copies it. So the branches that a single command on
+//! keys does not take are boxed.
 
 use std::time::Duration;
 
@@ -244,7 +247,7 @@ impl Connection {
                         requests.push(request);
                     } else if is_large || requests.is_empty() {
                         drop(request);
-                        self.execute(requests).await?;
+                        Box::pin(self.execute(requests)).await?;
                         if bytes > self.session.server.shared.connections.max_bytes() {
                             let error =
                                 Reply::err("the command exceeds the memory limit of the node's connections");
@@ -263,7 +266,7 @@ impl Connection {
                 Ok(None) => break,
                 Err(error) => {
                     // Requests before the invalid one still get their replies.
-                    self.execute(requests).await?;
+                    Box::pin(self.execute(requests)).await?;
                     return self.close_with_error(&Reply::err(error.to_string())).await;
                 }
             }
@@ -364,8 +367,8 @@ impl Connection {
         self.stream.shutdown().await?;
         // Read and drop further input for a moment. Closing a socket with unread input resets the
         // connection, and the client might not receive the reply.
-        let mut rest = [0_u8; 4096];
-        let drain = async { while self.stream.read(&mut rest).await.is_ok_and(|count| count > 0) {} };
+        let mut sink = tokio::io::sink();
+        let drain = tokio::io::copy(&mut self.stream, &mut sink);
         let _ = tokio::time::timeout(Duration::from_millis(200), drain).await;
         Err(Disconnect::Closed)
     }

@@ -1,6 +1,5 @@
 //! The session of a connection: its state, and the execution of its requests.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -148,7 +147,7 @@ impl Session {
             // Close the connection on an HTTP request. A malicious web page can make a browser send
             // one, and its body would be executed as commands.
             (None, _) if words.first().is_some_and(|name| is(name, "POST") || is(name, "Host:")) => {
-                self.execute_batch(out).await?;
+                Box::pin(self.execute_batch(out)).await?;
                 self.closing = true;
                 return Ok(());
             }
@@ -176,8 +175,8 @@ impl Session {
             }
             (Some(CommandEntry::Keys(command)), None) => return self.run_on_keys(command, words, out).await,
             (Some(CommandEntry::Connection(command)), None) => {
-                self.execute_batch(out).await?;
-                let running = pin!(self.run_on_connection(command.name, command.handler, &words));
+                Box::pin(self.execute_batch(out)).await?;
+                let running = Box::pin(self.run_on_connection(command.name, command.handler, &words));
                 let Some(reply) = out.run_command(running).await? else { return Ok(()) };
                 reply
             }

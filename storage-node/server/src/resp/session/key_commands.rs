@@ -44,15 +44,17 @@ impl Session {
         match (checked, command.merge, timeout) {
             (Err(error), ..) => return self.refuse(error, out).await,
             (Ok(true), Some(merge), _) => self.batch.push_split(&spec, merge, &words),
-            (Ok(_), _, Some(timeout)) => return self.run_blocking(spec.name, words, timeout, out).await,
+            (Ok(_), _, Some(timeout)) => {
+                return Box::pin(self.run_blocking(spec.name, words, timeout, out)).await;
+            }
             (Ok(_), ..) => self.batch.push(command, words),
         }
         if self.reply_mode != ReplyMode::On {
             // The client does not want the reply, but the command must be executed.
-            self.execute_batch(out).await?;
+            Box::pin(self.execute_batch(out)).await?;
             self.write_reply(Reply::OK, out.bytes);
         } else if self.batch.is_full() {
-            self.execute_batch(out).await?;
+            Box::pin(self.execute_batch(out)).await?;
         }
         Ok(())
     }
@@ -163,7 +165,7 @@ async fn must_split(
     words: &[Bytes],
 ) -> Result<bool, CommandError> {
     redis_commands::check_pairs(spec, words)?;
-    if Slot::are_several(spec.keys.of(words)) && !allows_any_keys(server, table).await? {
+    if Slot::are_several(spec.keys.of(words)) && !Box::pin(allows_any_keys(server, table)).await? {
         return if spec.merge.is_some() { Ok(true) } else { Err(failure::cross_slot().into()) };
     }
     if size_of_words(words) > MAX_REQUEST_BYTES {
