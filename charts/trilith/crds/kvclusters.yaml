@@ -3845,7 +3845,7 @@ spec:
                     type: string
                   concurrentMoves:
                     default: 2
-                    description: The maximum number of concurrent moves.
+                    description: The maximum number of moves that the operator starts at once. It does not limit the drain of a node.
                     format: int32
                     maximum: 64.0
                     minimum: 1.0

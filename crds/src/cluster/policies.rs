@@ -175,7 +175,8 @@ pub struct Rebalance {
     /// splits for the balance.
     #[serde(default)]
     pub mode: RebalanceMode,
-    /// The maximum number of concurrent moves.
+    /// The maximum number of moves that the operator starts at once. It does not limit the drain
+    /// of a node.
     #[serde(default = "concurrent_moves")]
     #[schemars(range(min = 1, max = 64))]
     pub concurrent_moves: i32,

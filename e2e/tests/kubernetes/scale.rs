@@ -100,8 +100,7 @@ async fn cancel_scale_down(
     wide: &ClusterReport,
 ) -> anyhow::Result<()> {
     let held = replicas_on(wide, &ADDED_NODES);
-    // One move at a time, so that the scale-down lasts until it is cancelled.
-    let concurrent_moves = std::mem::replace(&mut orders.spec.rebalance.concurrent_moves, 1);
+    // A node takes part in two moves at a time, so the scale-down has several steps.
     scale(stage, orders, 3).await?;
     let left = until_every("some replicas have moved away", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
@@ -115,7 +114,6 @@ async fn cancel_scale_down(
     })
     .await?;
     ensure!(left > 0, "all replicas had moved before the scale-down could be cancelled");
-    orders.spec.rebalance.concurrent_moves = concurrent_moves;
     scale(stage, orders, 5).await?;
     stage.await_settled("orders").await?;
     let back = checker.cluster().await?;

@@ -143,7 +143,7 @@ pub struct Fence {
 pub struct Rebalancing {
     /// How moves are started.
     pub mode: RebalanceMode,
-    /// The maximum number of concurrent moves.
+    /// The maximum number of moves that the operator starts at once.
     pub concurrent_moves: u32,
     /// The rate limit of each node for sending replicas, in bytes per second; 0 means unlimited.
     pub bytes_per_second: u64,
