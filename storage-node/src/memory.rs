@@ -11,11 +11,13 @@ use state_machine::partition::execution::MAX_SMALL_MEMORY_BYTES;
 pub use self::holder::{Holder, Purpose, UserId};
 pub use self::partial_results::PartialResults;
 pub use self::pool::{Pool, Reservation, ReserveError};
+pub use self::waiting_results::{SMALL_RESULT_BYTES, reserve_result};
 use crate::config::MemoryBudget;
 
 mod holder;
 mod partial_results;
 mod pool;
+mod waiting_results;
 
 /// All pools. Clones share them.
 #[derive(Debug, Clone)]

@@ -96,6 +96,10 @@ impl Pool {
         self.state.lock().users.get(&user).map_or(0, |usage| usage.bytes)
     }
 
+    pub fn used_by_holder(&self, holder: Holder) -> usize {
+        self.state.lock().holders.get(&holder).map_or(0, |usage| usage.bytes)
+    }
+
     /// The number of a holder's reservations that are not empty.
     pub fn reservations_of(&self, holder: Holder) -> usize {
         self.state.lock().holders.get(&holder).map_or(0, |usage| usage.reservations)

@@ -229,7 +229,7 @@ impl Group {
                 return Err(GroupError::Rejected("this group does not support the command"));
             };
             match answer.await {
-                Ok(outcome) => outcome.map_err(GroupError::from),
+                Ok(outcome) => outcome.map(|(result, _memory)| result).map_err(GroupError::from),
                 Err(_) => Err(GroupError::Unknown("the group stopped")),
             }
         }

@@ -19,7 +19,7 @@ use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::OperationKind;
-use proto::v1::{CommandBatch, command};
+use proto::v1::{CommandBatch, Result as OperationResult, command};
 use state_machine::partition::CommandResult;
 use state_machine::partition::execution::Subscribers;
 use state_machine::partition::execution::{Proposal, WriteRequest};
@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use super::group::RaftHandle;
 use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
-use crate::memory::Reservation;
+use crate::memory::{Pool, Reservation, reserve_result};
 use crate::seams::clock;
 
 mod decision;
@@ -64,7 +64,8 @@ pub enum ProposeError {
     Unknown(&'static str),
 }
 
-type Reply = oneshot::Sender<Result<CommandResult, ProposeError>>;
+/// The outcome of a proposal, and the memory of a large result.
+type Outcome = Result<(CommandResult, Option<Reservation>), ProposeError>;
 type EntryResult = Result<Vec<CommandResult>, ProposeError>;
 
 /// What Redis commands need from the node.
@@ -79,7 +80,7 @@ struct QueuedProposal {
     /// Its place in the order of all proposals.
     number: u64,
     bytes: usize,
-    reply: Reply,
+    reply: oneshot::Sender<Outcome>,
     queued_at: Instant,
     /// Present for Redis commands.
     services: Option<CommandServices>,
@@ -103,7 +104,18 @@ impl QueuedProposal {
     }
 
     fn respond(self, result: Result<CommandResult, ProposeError>) {
-        let _ = self.reply.send(result);
+        let _ = self.reply.send(result.map(|result| (result, None)));
+    }
+
+    /// Responds to a write that was applied. Its result may have values, which count in this pool until the client's
+    /// task takes them.
+    fn respond_applied(self, result: OperationResult, pool: &Arc<Pool>) {
+        let holder = self.reservation.as_ref().map(|reservation| reservation.holder());
+        let memory = holder.map_or(Ok(None), |holder| reserve_result(pool, holder, result.encoded_len()));
+        let _ = self.reply.send(match memory {
+            Ok(memory) => Ok((CommandResult::Operation(result), memory)),
+            Err(_) => Err(ProposeError::Unknown("the node had no memory for the response")),
+        });
     }
 
     /// Adds the time in the queue to the age of a retried write. The leader decides by it whether a write may be
@@ -204,7 +216,7 @@ impl Proposals {
         proposal: Proposal,
         reservation: Option<Arc<Reservation>>,
         services: Option<CommandServices>,
-    ) -> oneshot::Receiver<Result<CommandResult, ProposeError>> {
+    ) -> oneshot::Receiver<Outcome> {
         let (reply, answer) = oneshot::channel();
         let bytes = proposal.bytes();
         let mut queue = self.queue.lock();
@@ -384,10 +396,38 @@ fn write_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{PutRequest, Retry};
+    use proto::v1::{GetResponse, Item, PutRequest, Retry};
     use state_machine::partition::sessions::{Sessions, Verdict};
 
     use super::*;
+    use crate::memory::{Purpose, UserId};
+
+    #[tokio::test]
+    async fn large_results_count_for_their_user_until_they_are_taken() {
+        let user = UserId::named(b"eve");
+        let write = Arc::new(Pool::new(1).empty_reservation(user.holder(Purpose::Peers)));
+        let proposals = Proposals::default();
+        let put = Proposal::operation(PutRequest::default());
+        let receivers = [(); 5].map(|()| proposals.push(put.clone(), Some(Arc::clone(&write)), None));
+
+        let pool = Pool::new(5 << 20);
+        let item = Item { value: vec![0; 1 << 20].into(), ..Item::default() };
+        let result = OperationResult::from(GetResponse { item: Some(item) });
+        for queued in proposals.take(usize::MAX).unwrap() {
+            queued.respond_applied(result.clone(), &pool);
+        }
+        assert_eq!(pool.used_by(user), 3 * result.encoded_len());
+
+        let outcomes = receivers.map(|mut receiver| receiver.try_recv().unwrap().map(drop));
+        assert!(
+            matches!(
+                outcomes,
+                [Ok(()), Ok(()), Ok(()), Err(ProposeError::Unknown(_)), Err(ProposeError::Unknown(_))]
+            ),
+            "{outcomes:?}"
+        );
+        assert_eq!(pool.used(), 0);
+    }
 
     #[tokio::test]
     async fn the_writes_of_rejected_entries_keep_their_order() {

@@ -30,6 +30,7 @@ use super::request_metrics::{Attempts, RequestMetrics};
 use super::retry;
 use super::touch::{self, Touches};
 use crate::admission::{Admission, Demand, Permit};
+use crate::memory::{Purpose, reserve_result};
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
@@ -296,6 +297,7 @@ impl Router {
     ) -> BoxFuture<'static, RoutedResult> {
         let number = self.number(context, &mut prepared);
         let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
+        let holder = prepared.permit.user().holder(Purpose::Reads(prepared.table.id));
         let outcome = match prepared {
             PreparedOperation { kind: OperationKind::Batch(batch), table, permit, .. } if !batch.atomic => {
                 self.scatter(context, &permit, &table, batch)
@@ -320,7 +322,11 @@ impl Router {
         async move {
             let (mut outcome, attempts) = outcome.await;
             drop(number);
-            if let (Ok(outcome), Some(touches)) = (&mut outcome, touches) {
+            // The values wait for the touches. Without memory for that, they are returned at once.
+            if let (Ok(outcome), Some(touches)) = (&mut outcome, touches)
+                && let Ok(_memory) =
+                    reserve_result(&router.admission().pools.requests, holder, outcome.encoded_len())
+            {
                 touches.apply(&router, &context, outcome).await;
             }
             (outcome, attempts)

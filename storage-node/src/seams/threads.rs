@@ -69,6 +69,13 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if has_workers() && !IS_OFFLOAD_THREAD.get() { tokio::task::block_in_place(work) } else { work() }
 }
 
+/// After [`block_in_place`], a task continues on a thread that may no longer be a worker. This ends that.
+pub async fn return_to_worker() {
+    if has_workers() && !IS_OFFLOAD_THREAD.get() {
+        tokio::task::yield_now().await;
+    }
+}
+
 /// Polls a task on threads that serve no heartbeats. Its timers, sockets and new tasks still belong to the
 /// current runtime. It ends if this future is dropped.
 pub async fn offload<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> T {

@@ -226,11 +226,7 @@ impl<S: Store> Pipeline<S> {
                 let started = self.store.begin(GetRequest { key, ..GetRequest::default() }.into());
                 async move {
                     let answer = match GetRequest::response(started.await).map(|got| got.item) {
-                        // Reserved first, because the response can be four times as long as the value.
-                        Ok(Some(item))
-                            if item.value.len() > SHORT_RESPONSE_BYTES
-                                && reservation.resize(escaped_len(&item.value)).is_err() =>
-                        {
+                        Ok(Some(item)) if !reserve_response(&item.value, &mut reservation) => {
                             Err(failure::memory_limit_reached())
                         }
                         Ok(Some(item)) => Ok(response::found([&item.value])),
@@ -306,6 +302,13 @@ impl Failures {
         }
         Response { bytes, reservation }
     }
+}
+
+/// Reserves the response to a read before it is encoded, because it can be four times as long as the value. The value
+/// counts first, because it takes long to measure a large one. Returns whether there is room.
+fn reserve_response(value: &[u8], reservation: &mut MemoryReservation) -> bool {
+    value.len() <= SHORT_RESPONSE_BYTES
+        || reservation.resize(value.len()).is_ok() && reservation.resize(escaped_len(value)).is_ok()
 }
 
 fn put(key: Bytes, value: Bytes) -> PutRequest {

@@ -22,7 +22,7 @@ use super::peer_stream::{CallError, PeerStream};
 use super::peers::{AddressBook, Identity};
 use super::send_queue::{Frames, QueueLimits, SendQueue};
 use super::transport::{FramedTransport, TransportError};
-use crate::memory::Pool;
+use crate::memory::Pools;
 use crate::seams::{clock, runtime};
 
 /// The kind of messages that a connection carries.
@@ -97,7 +97,7 @@ pub struct Dialer {
     pub timeout: Duration,
     /// The metrics of the peer network.
     pub counters: Arc<Counters>,
-    pub frame_memory: Arc<Pool>,
+    pub pools: Pools,
 }
 
 /// A connection to a peer.
@@ -175,7 +175,7 @@ impl PeerConnection {
         };
         let (send_queue, frames) =
             SendQueue::new(self.kind.queue_limits(), Some(hello), Arc::clone(&self.dialer.counters));
-        let stream = Arc::new(PeerStream::new(send_queue));
+        let stream = Arc::new(PeerStream::new(send_queue, Arc::clone(&self.dialer.pools.requests)));
         let run = run(Arc::downgrade(self), self.dialer.clone(), Arc::clone(&stream), frames);
         let task = tokio::spawn(run).abort_handle();
         state.live = Some(ActiveStream { stream: Arc::clone(&stream), task });
@@ -268,7 +268,7 @@ async fn exchange(dialer: &Dialer, stream: &PeerStream, frames: Frames) -> Strea
         Ok(Err(why)) => return rejected(format!("{address}: {why}")),
         Err(_) => return rejected(format!("{address}: no response within {:?}", dialer.timeout * 2)),
     };
-    transport.accept_large_frames(&dialer.frame_memory, dialer.to);
+    transport.accept_large_frames(&dialer.pools.peer_frames, dialer.to);
     dialer.counters.stream_opened();
     stream.send_queue().open();
     loop {

@@ -42,7 +42,7 @@ use super::snapshot_admission::SnapshotAdmission;
 use super::snapshot_receiver::{FileReceiver, SnapshotReceiver};
 use super::transport::FramedTransport;
 use super::wire;
-use crate::memory::{Pools, Purpose, Reservation, UserId};
+use crate::memory::{Pools, Purpose, Reservation, SMALL_RESULT_BYTES, UserId};
 use crate::raft::type_config::{TypeConfig, Vote};
 use crate::seams::network::ByteStream;
 use crate::storage::disk::DiskMonitor;
@@ -53,8 +53,6 @@ const MAX_CONCURRENT_REQUESTS: usize = 4096;
 /// The maximum size of the responses that wait for a slow peer. Over it, operations fail with a
 /// retry delay.
 const RESPONSE_QUEUE_LIMITS: QueueLimits = QueueLimits { bytes: 64 << 20, messages: 65_536 };
-/// Responses up to this size are never dropped.
-const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The maximum time until a peer has identified itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -218,7 +216,7 @@ fn within_limit(
     queue: &SendQueue,
     mut memory: Reservation,
 ) -> (Body, Option<Reservation>) {
-    let bytes = response.encoded_len().saturating_sub(SMALL_RESPONSE_BYTES);
+    let bytes = response.encoded_len().saturating_sub(SMALL_RESULT_BYTES);
     let is_write =
         || Operation::decode(operation).unwrap_or_default().operation.is_some_and(|kind| kind.is_write());
     // The peer repeats a read. The outcome of a write would be unknown, so that is dropped only for a slow peer.

@@ -7,12 +7,14 @@ use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
+use prost::Message as _;
 use proto::v1::message::Body;
 use proto::v1::{AppendResponse, Frame, Message};
 use tokio::sync::{mpsc, oneshot};
 
 use super::large_appends::LargeAppends;
 use super::send_queue::SendQueue;
+use crate::memory::{Pool, Purpose, Reservation, UserId, reserve_result};
 
 /// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,22 +44,33 @@ pub struct PeerStream {
     pub in_flight: AtomicUsize,
     pub(super) large_appends: LargeAppends,
     waiting: Mutex<PendingCalls>,
+    /// The pool for results of forwarded operations, until their callers take them.
+    result_memory: Arc<Pool>,
+}
+
+/// The outcome of a request, and the memory of a large response.
+type Outcome = Result<(Body, Option<Reservation>), CallError>;
+
+struct PendingCall {
+    sender: oneshot::Sender<Outcome>,
+    user: UserId,
 }
 
 #[derive(Default)]
 struct PendingCalls {
     end_reason: Option<String>,
-    calls: HashMap<u64, oneshot::Sender<Result<Body, CallError>>>,
+    calls: HashMap<u64, PendingCall>,
     pipelines: HashMap<u64, mpsc::Sender<PipelineResponse>>,
 }
 
 impl PeerStream {
-    pub fn new(send_queue: SendQueue) -> Self {
+    pub fn new(send_queue: SendQueue, result_memory: Arc<Pool>) -> Self {
         Self {
             send_queue,
             in_flight: AtomicUsize::new(0),
             large_appends: LargeAppends::default(),
             waiting: Mutex::default(),
+            result_memory,
         }
     }
 
@@ -73,13 +86,17 @@ impl PeerStream {
     /// Sends a request. The returned future is the response; dropping it discards the response.
     pub fn call(self: &Arc<Self>, message: Message) -> Result<Call, CallError> {
         let id = message.id;
+        let user = match &message.body {
+            Some(Body::Forward(request)) => UserId(request.user),
+            _ => UserId::SYSTEM,
+        };
         let (sender, receiver) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock();
             if let Some(why) = &waiting.end_reason {
                 return Err(CallError::NotSent(why.clone()));
             }
-            waiting.calls.insert(id, sender);
+            waiting.calls.insert(id, PendingCall { sender, user });
         }
         let call = Call { session: Arc::clone(self), id, receiver };
         self.send_queue.push(message).map_err(|why| CallError::NotSent(why.to_string()))?;
@@ -117,18 +134,27 @@ impl PeerStream {
                     waiting.pipeline_response(PipelineResponse { sequence: message.id, response: answer });
                 }
                 Some(body) => {
-                    if let Some(sender) = waiting.calls.remove(&message.id) {
+                    if let Some(PendingCall { sender, user }) = waiting.calls.remove(&message.id) {
                         // The caller may have just given up.
-                        let _ = sender.send(match body {
-                            Body::Rejected(refused) => Err(CallError::Rejected(refused.why)),
-                            body => Ok(body),
-                        });
+                        let _ = sender.send(self.outcome_of(body, user));
                     }
                 }
                 None => {
                     tracing::debug!(id = message.id, "unknown kind of response from a peer");
                 }
             }
+        }
+    }
+
+    fn outcome_of(&self, body: Body, user: UserId) -> Outcome {
+        let bytes = match body {
+            Body::Rejected(refused) => return Err(CallError::Rejected(refused.why)),
+            Body::ForwardResponse(ref response) => response.encoded_len(),
+            _ => 0,
+        };
+        match reserve_result(&self.result_memory, user.holder(Purpose::Peers), bytes) {
+            Ok(memory) => Ok((body, memory)),
+            Err(_) => Err(CallError::Unknown("the node had no memory for the response".to_owned())),
         }
     }
 
@@ -145,7 +171,7 @@ impl PeerStream {
         // The end of its channel stops a pipeline.
         drop(pipelines);
         let unsent: HashSet<u64> = unsent.iter().map(|message| message.id).collect();
-        for (id, sender) in calls {
+        for (id, PendingCall { sender, .. }) in calls {
             let error = if unsent.contains(&id) {
                 CallError::NotSent(why.to_owned())
             } else {
@@ -171,15 +197,16 @@ impl PendingCalls {
 pub struct Call {
     session: Arc<PeerStream>,
     id: u64,
-    receiver: oneshot::Receiver<Result<Body, CallError>>,
+    receiver: oneshot::Receiver<Outcome>,
 }
 
 impl Future for Call {
     type Output = Result<Body, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.receiver).poll(context).map(|answer| {
-            answer.unwrap_or_else(|_| Err(CallError::Unknown("the stream was dropped".to_owned())))
+        Pin::new(&mut self.receiver).poll(context).map(|outcome| match outcome {
+            Ok(outcome) => outcome.map(|(body, _memory)| body),
+            Err(_) => Err(CallError::Unknown("the stream was dropped".to_owned())),
         })
     }
 }
@@ -187,5 +214,44 @@ impl Future for Call {
 impl Drop for Call {
     fn drop(&mut self) {
         self.session.waiting.lock().calls.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use proto::v1::{ForwardRequest, ForwardResponse};
+
+    use super::*;
+    use crate::raft::network::send_queue::QueueLimits;
+
+    fn message(id: u64, body: Body) -> Message {
+        Message { id, body: Some(body), ..Message::default() }
+    }
+
+    #[test]
+    fn responses_count_for_their_user_until_their_callers_take_them() {
+        let limits = QueueLimits { bytes: 1 << 20, messages: 100 };
+        let (send_queue, _frames) = SendQueue::new(limits, None, Arc::default());
+        let pool = Pool::new(5 << 20);
+        let stream = Arc::new(PeerStream::new(send_queue, Arc::clone(&pool)));
+        let user = UserId::named(b"eve");
+        let request = Body::Forward(ForwardRequest { user: user.0, ..ForwardRequest::default() });
+        let calls: Vec<_> = (1..=5).map(|id| stream.call(message(id, request.clone())).unwrap()).collect();
+
+        let response = ForwardResponse { result: vec![0; 1 << 20].into(), ..ForwardResponse::default() };
+        let messages = (1..=5).map(|id| message(id, Body::ForwardResponse(response.clone()))).collect();
+        stream.receive(Frame { messages, hello: None });
+        assert_eq!(pool.used_by(user), 3 * response.encoded_len());
+
+        let outcomes: Vec<_> = calls.into_iter().map(|call| call.now_or_never().unwrap().map(drop)).collect();
+        assert!(
+            matches!(
+                outcomes[..],
+                [Ok(()), Ok(()), Ok(()), Err(CallError::Unknown(_)), Err(CallError::Unknown(_))]
+            ),
+            "{outcomes:?}"
+        );
+        assert_eq!(pool.used(), 0);
     }
 }

@@ -104,7 +104,7 @@ impl Shared {
             has_responded: Arc::default(),
             timeout: self.settings.connect_timeout,
             counters: Arc::clone(&self.counters),
-            frame_memory: Arc::clone(&self.pools.peer_frames),
+            pools: self.pools.clone(),
         }
     }
 }

@@ -161,7 +161,7 @@ impl EvaluationDriver {
             Some(CommandResult::EffectsApplied(collections)) => {
                 self.applied.waiters().wake(collections);
                 for (queued, response) in proposals.into_iter().zip(responses) {
-                    queued.respond(Ok(CommandResult::Operation(response)));
+                    queued.respond_applied(response, &self.pools.requests);
                 }
             }
             _ => proposals.into_iter().zip(results).for_each(|(queued, result)| queued.respond(Ok(result))),

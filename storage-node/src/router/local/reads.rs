@@ -122,7 +122,10 @@ async fn read_in_lowest_tier(
         .filter(|_| kind.key().is_some())
         .map_or(MAX_OPERATION_READ_BYTES, |bytes| bytes + THREAD_BYTES);
     let _memory = group.pools.reads.reserve(user.holder(Purpose::Scans(table)), bytes).await;
-    read_in_tier(group, kind, Tier::Medium).await
+    let outcome = read_in_tier(group, kind, Tier::Medium).await;
+    // Otherwise any number of former workers could encode values that no pool counts.
+    threads::return_to_worker().await;
+    outcome
 }
 
 async fn read_in_tier(
