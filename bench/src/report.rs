@@ -11,7 +11,7 @@ use anyhow::Context as _;
 
 use crate::options::Options;
 use crate::results::{RowResult, Series, Spread};
-use crate::row::{Concurrency, Row, Setup};
+use crate::row::{Concurrency, Row, Setup, System};
 use text::{integer, number, table};
 
 /// A measurement is disturbed if other programs used more than this part of the machine.
@@ -89,6 +89,10 @@ impl Report {
         failures.collect()
     }
 
+    pub fn has_failure_of(&self, system: System) -> bool {
+        self.series().any(|(_, series)| series.system == system && series.outcome.is_err())
+    }
+
     fn disturbance(&self) -> Option<String> {
         let max_cores = environment::cores() as f64 * MAX_OTHER_CPU_PERCENT / 100.0;
         let costs = || self.series().flat_map(|(_, series)| series.costs());
@@ -147,4 +151,19 @@ fn details(series: &Series) -> Vec<String> {
         Spread::of(series.costs().map(|cost| cost.memory_mib)),
     ];
     spreads.map(|spread| spread.map(|spread| number(spread.median)).unwrap_or_default()).to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::ROWS;
+
+    #[test]
+    fn a_failure_counts_only_for_its_system() {
+        let failed = Series { system: System::Etcd, outcome: Err("no response".to_owned()) };
+        let result = RowResult { row: ROWS[0], series: vec![Series::new(System::Trilith), failed] };
+        let report = Report { environment: String::new(), results: vec![result] };
+        assert!(report.has_failure_of(System::Etcd));
+        assert!(!report.has_failure_of(System::Trilith));
+    }
 }

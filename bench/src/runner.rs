@@ -39,7 +39,9 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
     }
     println!("{}", report.summary());
 
-    let is_committed = options.is_full_run() && !cfg!(debug_assertions) && report.failures().is_empty();
+    // A failure of another system does not make the figures of Trilith wrong. The page names it.
+    let is_committed =
+        options.is_full_run() && !cfg!(debug_assertions) && !report.has_failure_of(System::Trilith);
     let folder = if is_committed { Path::new(COMMITTED_FOLDER) } else { &options.folder };
     eprintln!("The report is in {}.", report.write(folder)?.display());
     ensure!(report.failures().is_empty(), "some loads failed");
