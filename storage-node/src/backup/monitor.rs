@@ -149,7 +149,12 @@ impl BackupMonitor {
             known.failed_checks += 1;
             let catalog = Catalog::new(self.stores.open(store)?, cluster);
             let latest_ms = ended.map_or(now_ms, |job| job.ended_ms.max(now_ms));
-            let check = Box::pin(StoreCheck::run(&catalog, latest_ms, &mut known.cursor)).await?;
+            let inventory = Inventory::read(&catalog).await?;
+            let check = Box::pin(StoreCheck::run(&catalog, inventory, latest_ms, &mut known.cursor)).await?;
+            let Some(check) = check else {
+                self.check_soon();
+                return Ok(false);
+            };
             self.meta.record_backup_damage(check.damage.clone());
             known.failed_checks = 0;
             (known.check, known.next_check) = (Some(check), Some(clock::now() + CHECK_INTERVAL));
@@ -171,9 +176,27 @@ impl BackupMonitor {
 }
 
 impl StoreCheck {
+    /// Checks the store. None: the check must be repeated, because a concurrent deletion looks like damage.
+    async fn run(
+        catalog: &Catalog,
+        inventory: Inventory,
+        latest_ms: u64,
+        cursor: &mut u64,
+    ) -> Result<Option<Self>, BackupError> {
+        let listed = inventory.ids().to_vec();
+        let check = Self::of_newest(catalog, inventory, latest_ms, cursor).await?;
+        // A deletion removes the backup from the list before it removes its files.
+        let is_outdated = check.damage.is_some() && catalog.ids().await? != listed;
+        Ok((!is_outdated).then_some(check))
+    }
+
     /// Checks the newest backup up to a time. Later backups had a wrong clock, and would hide all newer ones.
-    async fn run(catalog: &Catalog, latest_ms: u64, cursor: &mut u64) -> Result<Self, BackupError> {
-        let mut inventory = Inventory::read(catalog).await?;
+    async fn of_newest(
+        catalog: &Catalog,
+        mut inventory: Inventory,
+        latest_ms: u64,
+        cursor: &mut u64,
+    ) -> Result<Self, BackupError> {
         let is_past = |id: &&String| id::started_ms(id).is_some_and(|started_ms| started_ms <= latest_ms);
         let Some(newest) = inventory.ids().iter().find(is_past).cloned() else { return Ok(Self::default()) };
         let backup = match inventory.manifest(&newest).await? {
@@ -202,29 +225,54 @@ impl StoreCheck {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use backup_store::Store;
     use placement::ClusterId;
 
     use super::*;
 
+    fn open(folder: &Path, key: u8) -> Catalog {
+        let store = Store::open(&format!("file://{}", folder.display()).parse().unwrap(), None).unwrap();
+        Catalog::new(store.with_keys(&[key; 32]).unwrap(), ClusterId::from_bytes(&[5; 16]).unwrap())
+    }
+
+    /// Creates an empty backup, and returns its id.
+    async fn back_up(catalog: &Catalog, moment_ms: u64) -> String {
+        let id = id::create(moment_ms, 0);
+        let source = Some(catalog.source(String::new(), &id));
+        catalog.finish(&BackupManifest { source, moment_ms, ..BackupManifest::default() }).await.unwrap();
+        id
+    }
+
+    async fn check_at(catalog: &Catalog, latest_ms: u64) -> StoreCheck {
+        let inventory = Inventory::read(catalog).await.unwrap();
+        StoreCheck::run(catalog, inventory, latest_ms, &mut 0).await.unwrap().unwrap()
+    }
+
     #[tokio::test]
     async fn a_backup_from_the_future_or_with_a_lost_key_does_not_count() {
         let folder = tempfile::tempdir().unwrap();
-        let store =
-            Store::open(&format!("file://{}", folder.path().display()).parse().unwrap(), None).unwrap();
-        let with_key = |key: u8| {
-            Catalog::new(store.with_keys(&[key; 32]).unwrap(), ClusterId::from_bytes(&[5; 16]).unwrap())
-        };
+        let catalog = open(folder.path(), 1);
         for moment_ms in [1_000, 2_000, 9_000] {
-            let source = Some(with_key(1).source(String::new(), &id::create(moment_ms, 0)));
-            with_key(1)
-                .finish(&BackupManifest { source, moment_ms, ..BackupManifest::default() })
-                .await
-                .unwrap();
+            back_up(&catalog, moment_ms).await;
         }
-        let check = StoreCheck::run(&with_key(1), 2_500, &mut 0).await.unwrap();
+        let check = check_at(&catalog, 2_500).await;
         assert_eq!((check.backup.moment_ms, check.damage), (2_000, None));
-        let check = StoreCheck::run(&with_key(2), 2_500, &mut 0).await.unwrap();
+        let check = check_at(&open(folder.path(), 2), 2_500).await;
         assert!(matches!(check.damage, Some((Kind::BackupDamaged, _))));
+    }
+
+    #[tokio::test]
+    async fn a_backup_that_is_deleted_during_a_check_is_not_damaged() {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = open(folder.path(), 1);
+        back_up(&catalog, 1_000).await;
+        let newest = back_up(&catalog, 2_000).await;
+        let inventory = Inventory::read(&catalog).await.unwrap();
+        catalog.delete_fenced(async { Ok::<_, ()>(vec![newest.as_str()]) }).await.unwrap().unwrap();
+        assert!(StoreCheck::run(&catalog, inventory, 2_500, &mut 0).await.unwrap().is_none());
+        let check = check_at(&catalog, 2_500).await;
+        assert_eq!((check.backup.moment_ms, check.damage), (1_000, None));
     }
 }
