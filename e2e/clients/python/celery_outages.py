@@ -32,6 +32,12 @@ def produce():
             report(f"acknowledged {job}")
         except OperationalError as error:
             report(f"failed {job} {error}")
+        except AttributeError as error:
+            # Kombu uses a closed channel if its connection breaks while it declares the queue, also with
+            # Redis itself. The job was not sent, and the next call works.
+            if error.name != "client":
+                raise
+            report(f"failed {job} {error}")
         time.sleep(INTERVAL_SECONDS)
 
 
