@@ -103,15 +103,23 @@ check_chart() {
 # vfs and chroot also work in containers with restricted privileges.
 in_storage() { buildah --storage-driver vfs --root "$PWD/root" --runroot "$PWD/runroot" "$@"; }
 
+# run_in CONTAINER COMMAND...: exits if the command fails, and returns 1 if its output is empty. On a busy
+# machine, buildah can exit before it has copied the output.
+run_in() {
+    local output
+    output=$(in_storage run --isolation chroot "$1" -- "${@:2}") || fail "$1 cannot run ${*:2}"
+    [ -n "$output" ] && echo "$output"
+}
+
 check_images() {
     local image container entrypoint
     for image in "${images[@]}"; do
         container=$(in_storage from --quiet "oci-archive:$dist/$image-$version-$platform.oci.tar")
         entrypoint=$(in_storage inspect "$container" | jq --raw-output '.OCIv1.config.Entrypoint[0]')
-        local run=(in_storage run --isolation chroot "$container" --)
-        [ "$("${run[@]}" "$entrypoint" --version)" = "$image $version" ] || fail "$image has another version"
+        [ "$(await run_in "$container" "$entrypoint" --version)" = "$image $version" ] ||
+            fail "$image has another version"
         if [[ $image = trilith || $image = trilith-node ]]; then
-            [ "$("${run[@]}" trilith --endpoint "$TRILITH_ENDPOINT" get archive)" = hello ] ||
+            [ "$(await run_in "$container" trilith --endpoint "$TRILITH_ENDPOINT" get archive)" = hello ] ||
                 fail "$image did not read a value"
         fi
         in_storage rm "$container"
