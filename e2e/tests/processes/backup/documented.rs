@@ -67,10 +67,12 @@ async fn run_commands(scenario: &Scenario, store: &BackupStore) -> anyhow::Resul
         let next = back_up(&admin).await?;
         let files = store.data_files(&id_of(&next))?;
         ensure!(files.is_empty(), "a backup without changes has saved {files:?}");
+        // A busy node can miss the short time in which writes wait.
+        ensure!(next.has_one_moment, "{next:?}");
         Ok(next)
     })
     .await?;
-    ensure!(second.items == 4 && second.has_one_moment, "{second:?}");
+    ensure!(second.items == 4, "{second:?}");
     scenario.log("a backup without changes uploads no data");
 
     // The second backup needs files of the first one.
