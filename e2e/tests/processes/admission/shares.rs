@@ -139,15 +139,20 @@ async fn a_user_leaves_connections_for_another() -> anyhow::Result<()> {
     let attacker = node.writer("eve").await?;
     let bystander = node.writer("ann").await?;
     let mut connections = Vec::new();
+    // The connections that created the users reduce the share, until the node has closed them.
     for _ in 0..12 {
-        connections.push(node.redis(&attacker, "default").await?);
+        connections.push(until("the user connects", async || node.redis(&attacker, "default").await).await?);
     }
     // All protocols share the limit, and leave one more connection to this user.
-    let mut last = BufReader::new(TcpStream::connect(node.cluster.text_address(0)?).await?);
-    last.write_all(format!("AUTH|eve|{}\n", attacker.secret).as_bytes()).await?;
-    let mut response = String::new();
-    timeout(TIMEOUT, last.read_line(&mut response)).await??;
-    ensure!(response == "OK\n", "AUTH returned {response}");
+    let _last = until("the user connects with another protocol", async || {
+        let mut stream = BufReader::new(TcpStream::connect(node.cluster.text_address(0)?).await?);
+        stream.write_all(format!("AUTH|eve|{}\n", attacker.secret).as_bytes()).await?;
+        let mut response = String::new();
+        stream.read_line(&mut response).await?;
+        ensure!(response == "OK\n", "AUTH returned {response}");
+        Ok(stream)
+    })
+    .await?;
 
     let redis = node.redis(&attacker, "default").await.err().context("Redis serves a further connection")?;
     ensure!(format!("{redis:#}").contains("max number of clients reached"), "{redis:#}");
