@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use e2e::commands::{CommandResult, trilith};
 use e2e::curl::curl;
-use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use serde_json::Value;
 
 const MAX_DETECTION_TIME: Duration = Duration::from_secs(20);
@@ -19,12 +19,8 @@ const BLOCKED: &str = "2 of 3 nodes unreachable, no majority: reads and writes a
 async fn the_last_node_shows_its_view_of_the_cluster() -> anyhow::Result<()> {
     let scenario = Scenario::start("outage")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
-    until("every node holds the cluster's metadata", async || {
-        let nodes = cluster.status_of(2).await?.nodes;
-        ensure!(nodes.iter().all(|node| node.has_meta_replica), "{nodes:?}");
-        Ok(())
-    })
-    .await?;
+    // A new learner may have no committed metadata on its disk yet.
+    cluster.await_meta_voters().await?;
     // One node hangs: it still accepts connections, but never responds.
     cluster.pause(0)?;
     cluster.kill9(1)?;
