@@ -324,6 +324,11 @@ impl AccessControl {
         self.record(&audit_log::refusal(protocol, client, caller, failure));
     }
 
+    /// Records a connection to the peer port that was refused, because it does not use TLS.
+    pub(super) fn record_plain_peer(&self, client: IpAddr) {
+        self.record(&audit_log::refusal_of_plain_peer(client));
+    }
+
     fn record(&self, refusal: &Refusal) {
         let is_first = self.refusals.lock().record(refusal, clock::now());
         if is_first {

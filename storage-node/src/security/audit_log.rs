@@ -138,6 +138,17 @@ pub fn refusal(protocol: Protocol, client: Option<IpAddr>, caller: &Caller, fail
     }
 }
 
+/// The refusal of a connection to the peer port that does not use TLS.
+pub fn refusal_of_plain_peer(client: IpAddr) -> Refusal {
+    Refusal {
+        event: "access refused",
+        user: identity(&Caller::Anonymous).0.to_owned(),
+        client: Some(client),
+        protocol: "peer",
+        reason: "connections to the peer port must use TLS".to_owned(),
+    }
+}
+
 /// The name and the address of a caller. Names of users have no parentheses.
 fn identity(caller: &Caller) -> (&str, Option<IpAddr>) {
     match caller {

@@ -11,12 +11,13 @@ use e2e::redis::Connection;
 use e2e::{Cluster, ClusterOptions, TIMEOUT, until};
 use proto::v1::GetRequest;
 use proto::v1::kv_client::KvClient;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
 const VALUE: &str = "the-value";
 const TLS_REQUIRED: &str = "only over TLS";
+const PLAIN_PEER_CONNECTIONS: usize = 100;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-faults"]
@@ -36,15 +37,13 @@ async fn passwords_without_tls_are_accepted_only_while_the_setting_is_on() -> an
     all_protocols_respond(&cluster, None, "authentication is required").await?;
     let guesser = User { secret: "guessed".to_owned(), ..user.clone() };
     all_protocols_respond(&cluster, Some(&guesser), "is wrong").await?;
-    let peer = grpc(&cluster.peer_endpoint(0)?, Some(&user)).await;
-    until("the peer port rejects plaintext", async || {
-        ensure!(
-            cluster.log_of(0)?.contains("rejected a connection to the peer port"),
-            "it returned {peer:?}"
-        );
-        Ok(())
-    })
-    .await?;
+    for _ in 0..PLAIN_PEER_CONNECTIONS {
+        let mut peer = TcpStream::connect(cluster.peer_endpoint(0)?).await?;
+        peer.write_all(b"PRI * HTTP/2.0").await?;
+        ensure!(!matches!(peer.read(&mut [0]).await, Ok(1..)), "the peer port has responded");
+    }
+    let lines = cluster.log_of(0)?.matches("connections to the peer port must use TLS").count();
+    ensure!((1..PLAIN_PEER_CONNECTIONS / 10).contains(&lines), "the log has {lines} refusals");
 
     cluster.kill9_all()?;
     cluster.spawn(0, &[])?;

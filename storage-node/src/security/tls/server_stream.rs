@@ -155,8 +155,7 @@ impl Tls {
             return Ok(State::Plain(stream));
         }
         if self.access.policy().mode == SecurityMode::Required {
-            let address = stream.peer_addr()?;
-            tracing::warn!(%address, "rejected a connection to the peer port, because it does not use TLS");
+            self.access.record_plain_peer(stream.peer_addr()?.ip());
             return Err(peer_without_tls());
         }
         let mut policy = self.access.changes();
