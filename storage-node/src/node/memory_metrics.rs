@@ -72,6 +72,8 @@ pub fn export_usage(registry: &Registry, log: &Arc<Log>, state: &Arc<RocksState>
         &[],
         of_state(RocksState::file_bytes),
     );
+    let help = "Open snapshots of the state database, for any purpose.";
+    registry.gauge_fn("trilith_state_snapshots", help, &[], of_state(RocksState::snapshots));
 }
 
 /// Exports the memory usage of the read cache and the order cache until the state is closed.

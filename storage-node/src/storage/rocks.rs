@@ -165,6 +165,11 @@ impl RocksState {
         self.property("rocksdb.live-sst-files-size") + self.property("rocksdb.live-blob-file-size")
     }
 
+    /// The number of open snapshots. Each keeps the data that was deleted after it.
+    pub fn snapshots(&self) -> u64 {
+        self.property("rocksdb.num-snapshots")
+    }
+
     /// Compacts all files.
     #[cfg(test)]
     pub fn compact(&self) {
