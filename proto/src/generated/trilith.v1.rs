@@ -10783,6 +10783,9 @@ pub struct WatchPartitionRequest {
     /// Send the messages of scripts and transactions, in place of changes.
     #[prost(bool, tag = "7")]
     pub messages: bool,
+    /// Identifies the user whose share of the memory and of the read snapshots the watch uses.
+    #[prost(uint64, tag = "8")]
+    pub user: u64,
 }
 /// The position of a watch in a range of buckets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -81,18 +81,26 @@ pub fn add_user(access: &AccessControl) {
 
 /// Stores the user in the cluster of a node. It has only the keys with this prefix.
 pub async fn add_user_with_prefix(node: &Arc<Node>, table: &str, prefix: &'static str) {
-    let rights = vec![Right::Read.into(), Right::Write.into()];
-    let grants = vec![Grant { table: table.to_owned(), prefix: prefix.into(), rights }];
+    add_user_with_prefixes(node, &[(table, prefix)]).await;
+}
+
+/// The same with several tables and prefixes. They replace earlier ones.
+pub async fn add_user_with_prefixes(node: &Arc<Node>, prefixes: &[(&str, &'static str)]) {
+    let grant = |(table, prefix): &(&str, &'static str)| {
+        let rights = vec![Right::Read.into(), Right::Write.into()];
+        Grant { table: (*table).to_owned(), prefix: (*prefix).into(), rights }
+    };
+    let grants: Vec<_> = prefixes.iter().map(grant).collect();
     let user = PutUserRequest {
         name: USER.to_owned(),
-        grants: Some(Grants { grants }),
+        grants: Some(Grants { grants: grants.clone() }),
         credential: Some(credential()),
         ..PutUserRequest::default()
     };
     let operations = Operations::new(Arc::clone(node), Protocol::Grpc);
     operations.admin(&operations.context(TIMEOUT), user).await.unwrap();
     let mut policy = node.access.changes();
-    let has_user = policy.wait_for(|policy| policy.users.contains_key(USER));
+    let has_user = policy.wait_for(|policy| policy.users.get(USER).is_some_and(|user| user.grants == grants));
     tokio::time::timeout(TIMEOUT, has_user).await.unwrap().unwrap();
 }
 

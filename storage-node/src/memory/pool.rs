@@ -232,6 +232,12 @@ impl Reservation {
         self.holder
     }
 
+    /// An empty reservation of the same holder in the same pool.
+    #[must_use]
+    pub fn empty_copy(&self) -> Self {
+        self.pool.empty_reservation(self.holder)
+    }
+
     /// Changes the size. Only growth can fail, and the old size then remains.
     pub fn resize(&mut self, bytes: usize) -> Result<(), ReserveError> {
         if bytes <= self.bytes {

@@ -140,7 +140,7 @@ fn largest_share(mut used: Vec<u64>, mut total: u64) -> Option<u64> {
     None
 }
 
-/// Releases read snapshots of abandoned scans and queries.
+/// Releases read snapshots of abandoned scans, queries and watches.
 pub async fn release_expired_snapshots(router: Arc<Router>) {
     loop {
         tokio::time::sleep(SNAPSHOT_SWEEP_INTERVAL).await;

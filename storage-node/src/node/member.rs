@@ -408,7 +408,7 @@ impl Member {
         let router = Arc::downgrade(&self.router);
         registry.gauge_fn(
             "trilith_snapshots_held",
-            "Scans and queries that hold read snapshots.",
+            "Scans, queries and watches that hold read snapshots.",
             &[],
             move || router.upgrade().map_or(0, |router| router.read_snapshots().count()),
         );

@@ -22,10 +22,8 @@ use crate::control::{join, map_watcher, scheduler};
 use crate::node::{Member, Node};
 use crate::raft::network::acceptor::{InboundConnection, PeekedConnection, accept};
 use crate::raft::network::snapshot_fetch::SnapshotStream;
-use crate::raft::signal::Signal;
 use crate::seams::network::{Acceptor, incoming};
 use crate::security::tls::ServerStream;
-use crate::watch::partition_watch::PartitionWatch;
 use crate::watch::remote;
 
 /// The longest interval between two messages to a node that watches the partition map.
@@ -204,10 +202,7 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::WatchPartitionStream>, Status> {
         let request = request.into_inner();
         let member = self.member_of(&request.cluster)?;
-        let signal = Arc::new(Signal::default());
-        let partition_watch =
-            PartitionWatch::for_remote(&member.router, &request, &signal).map_err(Failure::into_status)?;
-        let responses = remote::serve(&member.router, partition_watch, signal).map(Ok);
+        let responses = remote::serve(&member.router, &request).map_err(Failure::into_status)?.map(Ok);
         Ok(Response::new(responses.take_until(member.closing().cancelled_owned()).boxed()))
     }
 

@@ -10,11 +10,11 @@
 //! The cursor contains the id but no nodes: the few nodes with a replica are asked in turn. An id
 //! is used for only one attempt at a first page, so two nodes never hold different snapshots under
 //! it. A snapshot keeps overwritten data on disk, so its lifetime and the number of snapshots are
-//! limited.
+//! limited. A watch holds the snapshot of its initial items within the same limits.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,7 +41,7 @@ use crate::seams::{clock, runtime};
 
 /// The maximum lifetime of a read snapshot.
 pub const MAX_SNAPSHOT_TTL: Duration = Duration::from_secs(5 * 60);
-/// The number of scans and queries that may hold read snapshots on a node.
+/// The number of scans, queries and watches that may hold read snapshots on a node.
 const MAX_SNAPSHOT_HOLDERS: usize = 256;
 /// How long to look for a node that holds a read snapshot.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,6 +75,14 @@ struct SnapshotSet {
     _reservation: Reservation,
 }
 
+/// A read snapshot that one reader on this node holds. It ends when it expires, or when this is dropped.
+#[derive(Debug)]
+pub struct SnapshotLease {
+    snapshots: Arc<ReadSnapshots>,
+    id: Bytes,
+    snapshot: Weak<ReadSnapshot>,
+}
+
 impl Default for ReadSnapshots {
     fn default() -> Self {
         Self { pool: Pool::new(MAX_SNAPSHOT_HOLDERS), sets: Mutex::default() }
@@ -87,9 +95,10 @@ impl ReadSnapshots {
         &self,
         user: UserId,
         reference: &ReadSnapshotRef,
-        snapshot: ReadSnapshot,
+        snapshot: impl Into<Arc<ReadSnapshot>>,
         now: Instant,
     ) -> Result<Arc<ReadSnapshot>, Failure> {
+        let snapshot = snapshot.into();
         let mut sets = self.sets.lock();
         sets.retain(|_, set| set.expires > now);
         let set = match sets.entry(reference.id.clone()) {
@@ -104,9 +113,20 @@ impl ReadSnapshots {
                 })
             }
         };
-        let snapshot = Arc::new(snapshot);
         set.snapshots.push(Arc::clone(&snapshot));
         Ok(snapshot)
+    }
+
+    /// The same for a reader on this node, with the maximum lifetime.
+    pub fn lease(
+        self: &Arc<Self>,
+        user: UserId,
+        snapshot: Arc<ReadSnapshot>,
+        now: Instant,
+    ) -> Result<SnapshotLease, Failure> {
+        let reference = ReadSnapshotRef { id: random_id(), ttl_ms: u64::MAX, action: Action::Create.into() };
+        let snapshot = Arc::downgrade(&self.hold(user, &reference, snapshot, now)?);
+        Ok(SnapshotLease { snapshots: Arc::clone(self), id: reference.id, snapshot })
     }
 
     /// Finds the read snapshot with this id for the wanted buckets. If the wanted range belonged to
@@ -140,10 +160,28 @@ impl ReadSnapshots {
         self.sets.lock().retain(|_, held| held.expires > now);
     }
 
-    /// The number of scans and queries with read snapshots.
+    /// The number of scans, queries and watches with read snapshots.
     pub fn count(&self) -> usize {
         self.sets.lock().len()
     }
+}
+
+impl SnapshotLease {
+    /// None: it has expired.
+    pub fn get(&self) -> Option<Arc<ReadSnapshot>> {
+        self.snapshot.upgrade()
+    }
+}
+
+impl Drop for SnapshotLease {
+    fn drop(&mut self) {
+        self.snapshots.release(&self.id);
+    }
+}
+
+fn random_id() -> Bytes {
+    let half = || runtime::random_u64().to_be_bytes();
+    [half(), half()].concat().into()
 }
 
 /// The read snapshot of a page, if it uses one.
@@ -160,10 +198,7 @@ impl SnapshotHandle {
         let id = match cursor {
             Some(id) => id.clone(),
             None if ttl_ms == 0 => Bytes::new(),
-            None => {
-                let half = || runtime::random_u64().to_be_bytes();
-                [half(), half()].concat().into()
-            }
+            None => random_id(),
         };
         Self { id, is_first_page: cursor.is_none(), ttl_ms }
     }
@@ -214,7 +249,7 @@ pub(super) fn check_snapshot_ttl(ttl_ms: u64) -> Result<(), Failure> {
 
 impl Router {
     /// The read snapshots of this node.
-    pub fn read_snapshots(&self) -> &ReadSnapshots {
+    pub fn read_snapshots(&self) -> &Arc<ReadSnapshots> {
         &self.read_snapshots
     }
 

@@ -2,34 +2,39 @@
 //!
 //! While a watch keeps up, it reads the queues of the group's change feed. If it has fallen behind
 //! or starts at an earlier revision, it reads history until it has caught up. The events are the
-//! same in both cases.
+//! same in both cases. History and initial items are read like the pages of a scan: with memory of the
+//! pool `reads`, and while other threads take over the tasks of this one.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use placement::{BucketCount, BucketRange, PartitionId, TableId};
+use prost::Message as _;
 use proto::failure;
 use proto::v1::event::Kind;
 use proto::v1::{Event, Failure, Interest as Wire, WatchPartitionRequest};
-use state_machine::change::ChangeKind;
-use state_machine::change::ChangeRef;
-use state_machine::engine::{PinnedState, StateError, StateView};
+use state_machine::change::{ChangeKind, OwnedChange};
+use state_machine::engine::{StateError, StateView};
 use state_machine::item::StoredItem;
-use state_machine::keys;
-use state_machine::partition::{Descriptor, Progress};
-use state_machine::watch::interest::Interest;
-use state_machine::watch::reader::{self, HistoryError, Page};
+use state_machine::partition::Descriptor;
+use state_machine::watch::interest::{Interest, MAX_MATCH_STEPS, match_steps};
+use state_machine::watch::reader::{self, HistoryError};
 use state_machine::watch::resume_token::RangePosition;
 
+use self::initial_items::InitialItems;
 use super::Subject;
 use super::remote::decode_position;
-use crate::memory::{Holder, Purpose, UserId};
+use crate::memory::{Holder, Purpose, Reservation, UserId};
 use crate::raft::Group;
-use crate::raft::feed::Subscription;
+use crate::raft::feed::{QueuedChange, Subscription};
 use crate::raft::groups::descriptor_in;
 use crate::raft::signal::Signal;
 use crate::router::Router;
+use crate::router::read_snapshots::ReadSnapshots;
+use crate::seams::threads;
+
+mod initial_items;
 
 /// The range of buckets that positions cover. None if there are no positions.
 fn span_of(positions: &[RangePosition]) -> Option<BucketRange> {
@@ -44,12 +49,23 @@ fn continues_clear(last: &Event, next: &Event) -> bool {
 
 /// The approximate size of one batch of events.
 const PAGE_BYTES: usize = 256 << 10;
-/// The work to examine an item, without its value and a byte for each interest.
-const EXAMINED_ITEM_BYTES: usize = 256;
-/// This much of such work counts as one byte of a batch.
-const EXAMINED_BYTES_PER_BYTE: usize = 16;
+/// The memory of a read from disk on a node that has met no large value.
+const SMALL_READ_BYTES: usize = 8 << 20;
+/// The memory of one interest in one partition, without its keys.
+const SUBSCRIPTION_BYTES: usize = 768;
 /// The most pairs of an event and an interest in a batch. Each event can match thousands of interests.
 const MAX_PAGE_MATCHES: usize = 32 << 10;
+
+/// The approximate memory of the interests of one partition watch. `encoded_bytes` is their size in a request.
+pub(super) fn interests_bytes(count: usize, encoded_bytes: usize) -> usize {
+    count * SUBSCRIPTION_BYTES + 2 * encoded_bytes
+}
+
+/// The approximate memory of events.
+pub(super) fn events_bytes(events: &[Event]) -> usize {
+    let of = |event: &Event| size_of::<Event>() + event.encoded_len() + size_of_val(&event.interests[..]);
+    events.iter().map(of).sum()
+}
 
 /// An interest, and the content of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +96,8 @@ pub struct WatchedPartition {
     pub bucket_count: BucketCount,
     pub buckets: BucketRange,
     pub subject: Subject,
+    /// The user of the watch.
+    pub user: UserId,
 }
 
 impl WatchedPartition {
@@ -88,9 +106,8 @@ impl WatchedPartition {
         self.subject == Subject::Messages || group.applied().is_watchable()
     }
 
-    /// The watches of all users share their queues, so their memory counts for the table.
     pub fn holder(&self) -> Holder {
-        UserId::WATCHES.holder(Purpose::Waits(self.table))
+        self.user.holder(Purpose::Waits(self.table))
     }
 }
 
@@ -126,31 +143,8 @@ pub struct PartitionWatch {
     positions: Vec<RangePosition>,
     interests: BTreeMap<u64, WatchedInterest>,
     subscriptions: BTreeMap<u64, Subscription>,
-    /// The initial items, which are sent before any change.
-    initial_items: InitialItems,
-}
-
-/// The progress of sending the initial items.
-enum InitialItems {
-    /// None are requested, or all have been sent.
-    None,
-    /// They will be read from a snapshot, once the replica has reached this revision.
-    Pending(u64),
-    /// They are being read from a snapshot.
-    Reading(ItemSnapshot),
-}
-
-/// A snapshot of the items, and the position up to which it has been read.
-struct ItemSnapshot {
-    pinned: Arc<dyn PinnedState>,
-    clock_ms: u64,
-    /// The revision of the snapshot.
-    counter: u64,
-    /// The watched buckets and their layout. None: the partition has never changed.
-    watched: Option<Descriptor>,
-    /// The buckets that remain, and the key at which to continue in the first of them.
-    remaining: BucketRange,
-    next_key: Bytes,
+    /// The initial items, which are sent before any change. None: none are requested, or all have been sent.
+    initial_items: Option<InitialItems>,
 }
 
 /// Why a partition watch has ended.
@@ -186,7 +180,7 @@ impl PartitionWatch {
             positions,
             interests: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
-            initial_items: InitialItems::None,
+            initial_items: None,
         };
         if partition.subject == Subject::Messages {
             watch.add(0, WatchedInterest { interest: Interest::Messages, values: false, before: false });
@@ -212,13 +206,14 @@ impl PartitionWatch {
         // own more.
         let buckets = span_of(&positions).filter(|buckets| owned.covers(*buckets)).ok_or_else(not_here)?;
         let subject = if request.messages { Subject::Messages } else { Subject::Changes };
-        let watched = WatchedPartition { id: partition, table, bucket_count, buckets, subject };
+        let user = UserId(request.user);
+        let watched = WatchedPartition { id: partition, table, bucket_count, buckets, subject, user };
         if applied.feed().is_closed() || !watched.is_recorded_by(&group) {
             return Err(not_here());
         }
         let mut watch = Self::new(watched, group, signal, positions);
         if request.with_items {
-            watch = watch.with_items(request.items_from);
+            watch = watch.with_items(router.read_snapshots(), request.items_from);
         }
         for wire in &request.interests {
             watch.add(wire.id, WatchedInterest::parse(wire, router.limits().key_bytes)?);
@@ -228,8 +223,8 @@ impl PartitionWatch {
 
     /// Sends all items first, from a snapshot at this revision or later.
     #[must_use]
-    pub fn with_items(mut self, at_least: u64) -> Self {
-        self.initial_items = InitialItems::Pending(at_least);
+    pub fn with_items(mut self, snapshots: &Arc<ReadSnapshots>, at_least: u64) -> Self {
+        self.initial_items = Some(InitialItems::new(snapshots, at_least));
         self
     }
 
@@ -245,7 +240,9 @@ impl PartitionWatch {
     /// Adds an interest. It applies from the current position.
     pub fn add(&mut self, id: u64, wanted: WatchedInterest) {
         let feed = self.group.applied().feed();
-        let memory = self.group.pools.watch_queues.empty_reservation(self.partition.holder());
+        // The watches of all users share their queues, so their memory counts for the table.
+        let holder = UserId::WATCHES.holder(Purpose::Waits(self.partition.table));
+        let memory = self.group.pools.watch_queues.empty_reservation(holder);
         self.subscriptions
             .insert(id, feed.subscribe(&wanted.interest, self.partition.id, &self.signal, memory));
         self.interests.insert(id, wanted);
@@ -262,40 +259,27 @@ impl PartitionWatch {
         &self.positions
     }
 
-    /// Reads the next batch. If it is empty, `next` says when to read again.
-    pub fn read_batch(&mut self) -> Result<EventBatch, WatchEnd> {
-        match std::mem::replace(&mut self.initial_items, InitialItems::None) {
-            InitialItems::None => self.read_changes(),
-            InitialItems::Pending(at_least) => match self.take_snapshot(at_least)? {
-                Some(snapshot) => self.read_items(snapshot),
-                None => {
-                    self.initial_items = InitialItems::Pending(at_least);
-                    Ok(EventBatch { next: NextRead::AfterDelay, ..EventBatch::default() })
-                }
-            },
-            InitialItems::Reading(snapshot) => self.read_items(snapshot),
-        }
-    }
-
-    fn take_snapshot(&self, at_least: u64) -> Result<Option<ItemSnapshot>, WatchEnd> {
-        let pinned = self.group.pin();
-        let buckets = self.partition.buckets;
-        let watched = self.check_ownership(&*pinned)?.map(|owned| Descriptor { buckets, ..owned });
-        let progress = Progress::read(&*pinned, self.partition.id)?;
-        let clock_ms = progress.clock_ms;
-        let counter = progress.counter;
-        let snapshot = ItemSnapshot {
-            pinned,
-            clock_ms,
-            counter,
-            watched,
-            remaining: watched.as_ref().map_or(buckets, Descriptor::item_places),
-            next_key: Bytes::new(),
+    /// Reads the next batch. If it is empty, `next` says when to read again. Cancel safe.
+    pub async fn read_batch(&mut self) -> Result<EventBatch, WatchEnd> {
+        let mut batch = match self.initial_items {
+            Some(_) => {
+                let _memory = self.reserve_read().await;
+                threads::block_in_place(|| self.read_items())?
+            }
+            None => self.read_changes().await?,
         };
-        Ok((counter >= at_least).then_some(snapshot))
+        batch.events.shrink_to_fit();
+        Ok(batch)
     }
 
-    fn read_changes(&mut self) -> Result<EventBatch, WatchEnd> {
+    /// Waits for the memory of a read from disk.
+    async fn reserve_read(&self) -> Reservation {
+        let bytes =
+            if self.group.engine().has_large_values() { reader::MAX_OPEN_BYTES } else { SMALL_READ_BYTES };
+        self.group.pools.reads.reserve(self.holder(), bytes).await
+    }
+
+    async fn read_changes(&mut self) -> Result<EventBatch, WatchEnd> {
         let feed = self.group.applied().feed();
         if feed.is_closed() {
             return Err(WatchEnd::ReplicaLost);
@@ -317,24 +301,40 @@ impl PartitionWatch {
         {
             return Err(WatchEnd::ReplicaLost);
         }
-        let from_queues = at_one_revision.then(|| self.read_queues(first, up_to)).flatten();
-        let from_history = from_queues.is_none();
-        let mut page = match from_queues {
-            Some(page) => page,
-            None => self.read_history()?,
-        };
-        // A replica that is behind may own more buckets than the partition has according to the
-        // watch.
-        let changes = page.changes.iter().filter(|seen| self.partition.buckets.contains(seen.bucket));
+        if let Some(changes) = at_one_revision.then(|| self.read_queues(first, up_to)).flatten() {
+            return Ok(self.batch_of(changes.iter().map(|queued| &queued.owned), up_to));
+        }
+        let _memory = self.reserve_read().await;
+        threads::block_in_place(|| self.read_history())
+    }
+
+    /// Turns the changes up to a revision into events, as many as fit into a batch, and moves the position.
+    fn batch_of(
+        &mut self,
+        changes: impl Iterator<Item = impl Borrow<OwnedChange>>,
+        mut up_to: u64,
+    ) -> EventBatch {
         let mut events = Vec::<Event>::new();
+        let mut last_revision = u64::MAX;
         let mut matches = 0;
-        for event in changes.filter_map(|seen| self.event_of(seen)) {
-            if let Some(last) =
-                events.last().filter(|last| matches > MAX_PAGE_MATCHES && last.revision < event.revision)
-            {
-                page.up_to = last.revision;
+        let mut steps = 0;
+        let mut bytes = 0;
+        for seen in changes {
+            let seen = seen.borrow();
+            let is_full = matches > MAX_PAGE_MATCHES || steps > MAX_MATCH_STEPS || bytes > PAGE_BYTES;
+            if is_full && last_revision < seen.change.revision {
+                up_to = last_revision;
                 break;
             }
+            last_revision = seen.change.revision;
+            // A replica that is behind may own more buckets than the partition has according to the
+            // watch.
+            if !self.partition.buckets.contains(seen.bucket) {
+                continue;
+            }
+            steps += self.interests.len() * seen.change.key().map_or(1, |key| match_steps(key));
+            bytes += seen.change.size();
+            let Some(event) = self.event_of(seen) else { continue };
             // A batch cannot end within a clear, whose event for each bucket names all interests.
             if matches > MAX_PAGE_MATCHES
                 && let Some(last) = events.last_mut().filter(|last| continues_clear(last, &event))
@@ -347,14 +347,14 @@ impl PartitionWatch {
         }
         // The position never moves back, even if the replica is behind.
         for position in &mut self.positions {
-            position.after = position.after.max(page.up_to);
+            position.after = position.after.max(up_to);
         }
-        if self.positions.iter().all(|position| position.after == page.up_to) {
-            self.set_position(page.up_to);
+        if self.positions.iter().all(|position| position.after == up_to) {
+            self.set_position(up_to);
         }
-        let more = page.up_to < self.group.applied().feed().dispatched_up_to();
+        let more = up_to < self.group.applied().feed().dispatched_up_to();
         let next = if more { NextRead::Immediately } else { NextRead::Signalled };
-        Ok(EventBatch { events, next, from_history, ..EventBatch::default() })
+        EventBatch { events, next, ..EventBatch::default() }
     }
 
     /// After a split, another partition's revisions apply to some of these buckets. The watch of
@@ -375,7 +375,7 @@ impl PartitionWatch {
     }
 
     /// Reads the changes from the queues, each change once. None: some of them are only in history.
-    fn read_queues(&self, after: u64, up_to: u64) -> Option<Page> {
+    fn read_queues(&self, after: u64, up_to: u64) -> Option<Vec<Arc<QueuedChange>>> {
         let mut changes = Vec::new();
         for subscription in self.subscriptions.values() {
             changes.extend(subscription.between(after, up_to)?);
@@ -384,86 +384,26 @@ impl PartitionWatch {
             }
         }
         if self.subscriptions.len() > 1 {
-            changes.sort_by_key(ChangeRef::position);
-            changes.dedup_by_key(|change| change.position());
+            changes.sort_by_key(|queued| queued.owned.position());
+            changes.dedup_by_key(|queued| queued.owned.position());
         }
-        Some(Page { changes, up_to })
+        Some(changes)
     }
 
-    fn read_history(&self) -> Result<Page, WatchEnd> {
+    fn read_history(&mut self) -> Result<EventBatch, WatchEnd> {
         let WatchedPartition { id: partition, table, .. } = self.partition;
         let interests: Vec<&Interest> = self.interests.values().map(|wanted| &wanted.interest).collect();
         let pinned = self.group.pin();
         self.check_ownership(&*pinned)?;
-        reader::read(&*pinned, partition, table, &self.positions, &interests, PAGE_BYTES).map_err(|missing| {
-            match missing {
-                HistoryError::Compacted { wanted, oldest } => {
-                    WatchEnd::Failed(failure::compacted(partition, wanted, oldest))
-                }
-                HistoryError::State(error) => error.into(),
+        let page = match reader::read(&*pinned, partition, table, &self.positions, &interests, PAGE_BYTES) {
+            Ok(page) => page,
+            Err(HistoryError::Compacted { wanted, oldest }) => {
+                return Err(WatchEnd::Failed(failure::compacted(partition, wanted, oldest)));
             }
-        })
-    }
-
-    fn read_items(&mut self, mut items: ItemSnapshot) -> Result<EventBatch, WatchEnd> {
-        let bounds = self.bounds();
-        let mut events = Vec::new();
-        let mut bytes = 0;
-        loop {
-            let bucket = items.remaining.first;
-            let bucket_range = keys::items_of(self.partition.table, bucket);
-            let from = items.next_key.clone().max(bounds.0.clone());
-            let start = keys::item(self.partition.table, bucket, &from);
-            let end = match bounds.1.is_empty() {
-                true => bucket_range.end,
-                false => keys::item(self.partition.table, bucket, &bounds.1).min(bucket_range.end),
-            };
-            let range = keys::KeyRange { start: start.min(end.clone()), end };
-            let pinned = Arc::clone(&items.pinned);
-            let mut iterator = pinned.iterate(&range, false)?;
-            while let Some((key, value)) = iterator.current() {
-                let key = keys::user_key(key);
-                if bytes >= PAGE_BYTES {
-                    items.next_key = Bytes::copy_from_slice(key);
-                    self.initial_items = InitialItems::Reading(items);
-                    return Ok(EventBatch { events, next: NextRead::Immediately, ..EventBatch::default() });
-                }
-                let matching = self.matching_interests(key);
-                bytes += (EXAMINED_ITEM_BYTES + value.len() + self.interests.len()) / EXAMINED_BYTES_PER_BYTE;
-                if !matching.is_empty() && items.watched.is_none_or(|watched| watched.includes(key)) {
-                    let item = StoredItem::decode(Bytes::copy_from_slice(value)).map_err(|why| {
-                        let what = format!("the item {:?}", String::from_utf8_lossy(key));
-                        StateError::Damaged { what, why: why.to_string() }
-                    })?;
-                    if !item.is_due(items.clock_ms) {
-                        bytes += key.len() + item.value.len() + 64 + 8 * matching.len();
-                        events.push(self.item_event(key, item, &matching, items.clock_ms));
-                    }
-                }
-                iterator.advance()?;
-            }
-            items.next_key = Bytes::new();
-            if items.remaining.first == items.remaining.last {
-                self.set_position(items.counter);
-                return Ok(EventBatch {
-                    events,
-                    items_given: true,
-                    next: NextRead::Immediately,
-                    ..EventBatch::default()
-                });
-            }
-            items.remaining.first.0 += 1;
-        }
-    }
-
-    /// The smallest range of keys that covers all interests.
-    fn bounds(&self) -> (Bytes, Bytes) {
-        let bounds = self.interests.values().map(|wanted| wanted.interest.bounds());
-        let wider = |all: (Bytes, Bytes), one: (Bytes, Bytes)| {
-            let end = if all.1.is_empty() || one.1.is_empty() { Bytes::new() } else { all.1.max(one.1) };
-            (all.0.min(one.0), end)
+            Err(HistoryError::State(error)) => return Err(error.into()),
         };
-        bounds.reduce(wider).unwrap_or_default()
+        let changes = page.changes.into_iter().filter_map(|seen| seen.to_owned_change());
+        Ok(EventBatch { from_history: true, ..self.batch_of(changes, page.up_to) })
     }
 
     fn matching_interests(&self, key: &[u8]) -> Vec<(u64, &WatchedInterest)> {
@@ -471,36 +411,9 @@ impl PartitionWatch {
         matching.map(|(id, wanted)| (*id, wanted)).collect()
     }
 
-    fn item_event(
-        &self,
-        key: &[u8],
-        item: StoredItem,
-        matching: &[(u64, &WatchedInterest)],
-        clock_ms: u64,
-    ) -> Event {
-        let values = matching.iter().any(|(_, wanted)| wanted.values);
-        let key = Bytes::copy_from_slice(key);
-        let revision = item.version;
-        let item = if values {
-            item.into_item(key.clone(), clock_ms)
-        } else {
-            item.into_item_without_value(key.clone(), clock_ms)
-        };
-        Event {
-            kind: Kind::Item.into(),
-            key,
-            item: Some(item),
-            revision,
-            partition: self.partition.id.0,
-            clock_ms,
-            interests: matching.iter().map(|(id, _)| *id).collect(),
-            ..Event::default()
-        }
-    }
-
-    fn event_of(&self, seen: &ChangeRef) -> Option<Event> {
-        let change = seen.change().filter(|change| !change.is_renewal())?;
-        let clock_ms = seen.clock_ms();
+    fn event_of(&self, seen: &OwnedChange) -> Option<Event> {
+        let change = Some(&seen.change).filter(|change| !change.is_renewal())?;
+        let clock_ms = seen.clock_ms;
         let event =
             Event { revision: change.revision, partition: self.partition.id.0, clock_ms, ..Event::default() };
         if let ChangeKind::Message(message) = &change.kind {

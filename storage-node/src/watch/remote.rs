@@ -3,26 +3,33 @@
 //! Both ends of a stream keep a buffer of the size of its largest response, and reserve memory for it. A
 //! stream ends if there is none, or to release it. The watch then continues with a new stream.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{self, Stream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt};
 use placement::{Bucket, BucketRange, ClusterId, NodeId};
 use prost::Message as _;
-use proto::v1::{Interest as Wire, WatchPartitionRequest, WatchPartitionResponse, WatchPosition};
+use proto::v1::{Failure, Interest as Wire, WatchPartitionRequest, WatchPartitionResponse, WatchPosition};
 use state_machine::watch::resume_token::RangePosition;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::Subject;
-use super::partition_watch::{EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedPartition};
+use super::partition_watch::{
+    EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedPartition, events_bytes, interests_bytes,
+};
 use crate::memory::PartialResults;
 use crate::raft::network::rpc::MAX_MESSAGE_BYTES;
 use crate::raft::signal::Signal;
 use crate::router::Router;
 use crate::seams::clock;
 
+/// The memory of a connection with one stream, at each end.
+pub(super) const STREAM_BYTES: usize = 48 << 10;
+/// The window of a stream. The responses in it wait on this node while the watch does not read.
+const WINDOW_BYTES: u32 = 64 << 10;
 /// The delay before a stream ends for which there is no memory.
 const MEMORY_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A busy stream with large buffers ends after this time.
@@ -64,22 +71,26 @@ impl RemoteWatch {
             with_items: items_from.is_some(),
             items_from: items_from.unwrap_or(0),
             messages: watched.subject == Subject::Messages,
+            user: watched.user.0,
         };
         let peers = Arc::clone(router.peers());
         let partition = watched.id;
         let signal = Arc::clone(signal);
-        let mut memory = PartialResults::new(&router.admission().pools.requests, watched.holder());
+        let pool = &router.admission().pools.requests;
+        let mut memory = PartialResults::new(pool, watched.holder());
+        let mut window = pool.empty_reservation(watched.holder());
         let receive = async move {
             // The signal is raised however the stream ends, so that the watch notices it.
             let _raise_on_end = RaiseOnDrop { signal: Arc::clone(&signal), partition };
-            let Some(mut client) = peers.dial(node).await else { return };
+            let Some(mut client) = peers.dial_with_window(node, WINDOW_BYTES).await else { return };
             let Ok(responses) = client.watch_partition(request).await else { return };
             let mut responses = responses.into_inner();
             let started = clock::now();
             let mut awaits_items = items_from.is_some();
             let mut delay = Duration::ZERO;
             while let Ok(place) = send.reserve().await {
-                let response = match responses.message().await {
+                window.force_resize(0);
+                let mut response = match responses.message().await {
                     Ok(Some(response)) if memory.grow_to(buffered_bytes(&response)).is_ok() => response,
                     Ok(Some(_)) => {
                         delay = MEMORY_RETRY_DELAY;
@@ -87,6 +98,14 @@ impl RemoteWatch {
                     }
                     Ok(None) | Err(_) => break,
                 };
+                // A small response must not keep the buffer of an earlier one, which outlives its reservation then.
+                if memory.is_large() && 2 * buffered_bytes(&response) < memory.bytes() {
+                    let Ok(copy) = WatchPartitionResponse::decode(&response.encode_to_vec()[..]) else {
+                        break;
+                    };
+                    response = copy;
+                }
+                response.events.shrink_to_fit();
                 awaits_items &= !response.items_sent;
                 let is_done = response.events.is_empty() || started.elapsed() > LARGE_STREAM_LIFETIME;
                 place.send(response);
@@ -94,6 +113,7 @@ impl RemoteWatch {
                 if memory.is_large() && is_done && !awaits_items {
                     break;
                 }
+                window.force_resize(WINDOW_BYTES as usize);
             }
             drop(responses);
             // The memory stays reserved until the watch has taken the last response.
@@ -152,10 +172,16 @@ impl Drop for RaiseOnDrop {
 /// Streams the events of a local partition watch to another node.
 pub fn serve(
     router: &Router,
-    watch: PartitionWatch,
-    signal: Arc<Signal>,
-) -> impl Stream<Item = WatchPartitionResponse> + use<> {
-    let memory = PartialResults::new(&router.admission().pools.requests, watch.holder());
+    request: &WatchPartitionRequest,
+) -> Result<BoxStream<'static, WatchPartitionResponse>, Failure> {
+    let signal = Arc::new(Signal::default());
+    let watch = PartitionWatch::for_remote(router, request, &signal)?;
+    let pool = &router.admission().pools.requests;
+    let bytes = STREAM_BYTES + interests_bytes(request.interests.len(), request.encoded_len());
+    let Ok(stream_memory) = pool.try_reserve(watch.holder(), bytes) else {
+        return Ok(stream::once(tokio::time::sleep(MEMORY_RETRY_DELAY)).filter_map(|()| ready(None)).boxed());
+    };
+    let memory = PartialResults::new(pool, watch.holder());
     let response = |watch: &PartitionWatch, batch: EventBatch| WatchPartitionResponse {
         events: batch.events,
         positions: watch.positions().iter().map(encode_position).collect(),
@@ -164,14 +190,17 @@ pub fn serve(
     };
     // The first response tells the other node that it has contact.
     let first_wait = if watch.group().is_connected() { Duration::ZERO } else { PROGRESS_INTERVAL };
-    stream::unfold(Some((watch, signal, first_wait)), move |state| async move {
+    let responses = stream::unfold(Some((watch, signal, first_wait)), move |state| async move {
         let (mut watch, signal, wait) = state?;
         loop {
-            match watch.read_batch() {
+            // This also sends the last response. A stream that waits for its window is not polled, so it must not
+            // be waiting for memory then.
+            tokio::task::yield_now().await;
+            match watch.read_batch().await {
                 Ok(batch) if !batch.events.is_empty() || batch.items_given => {
                     return Some((response(&watch, batch), Some((watch, signal, PROGRESS_INTERVAL))));
                 }
-                Ok(batch) if batch.next == NextRead::Immediately => tokio::task::yield_now().await,
+                Ok(batch) if batch.next == NextRead::Immediately => {}
                 Ok(batch) if batch.next == NextRead::AfterDelay => {
                     tokio::time::sleep(REPLICA_POLL_INTERVAL).await;
                 }
@@ -191,8 +220,8 @@ pub fn serve(
                 }
             }
         }
-    })
-    .scan(memory, |memory, response| {
+    });
+    let responses = responses.scan((memory, stream_memory), |(memory, _), response| {
         let response = memory.grow_to(buffered_bytes(&response)).is_ok().then_some(response);
         async move {
             if response.is_none() {
@@ -200,14 +229,14 @@ pub fn serve(
             }
             response
         }
-    })
-    .boxed()
+    });
+    Ok(responses.boxed())
 }
 
 /// A stream holds three responses: in its codec, in the HTTP/2 library and in a channel. Larger ones count as
 /// less, so that they fit into the smallest pool.
 fn buffered_bytes(response: &WatchPartitionResponse) -> usize {
-    (3 * response.encoded_len()).min(MAX_MESSAGE_BYTES)
+    (2 * response.encoded_len() + events_bytes(&response.events)).min(MAX_MESSAGE_BYTES)
 }
 
 fn encode_position(position: &RangePosition) -> WatchPosition {

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Subject, Watch};
+use crate::memory::{Purpose, Reservation, UserId};
 use crate::router::{Context, Router};
 use crate::seams::clock;
 use crate::security::access::Caller;
@@ -26,7 +27,10 @@ pub trait Consumer: Send + Sync + 'static {
     const SUBJECT: Subject;
     /// The watch ends after one or two of these without contact to the leader of a partition.
     const CONTACT_INTERVAL: Duration;
+    /// The memory of the consumer, without what its connections reserve.
+    const HELD_BYTES: usize = 0;
 
+    /// It is called at least once in each contact interval, if need be without events.
     fn consume(&self, events: Vec<Event>) -> impl Future<Output = ()> + Send;
 }
 
@@ -81,13 +85,19 @@ impl<C: Consumer> SharedWatches<C> {
         let positions = watch::Sender::new(watch.positions().collect());
         let shared = Arc::new(SharedWatch { consumer: consumer(), positions, ended: stop.child_token() });
         all.insert(table.id, Arc::clone(&shared));
-        tokio::spawn(Self(Arc::clone(&self.0)).run(table.id, Arc::clone(&shared), watch));
+        let memory = router
+            .admission()
+            .pools
+            .requests
+            .empty_reservation(UserId::WATCHES.holder(Purpose::Waits(table.id)));
+        tokio::spawn(Self(Arc::clone(&self.0)).run(table.id, Arc::clone(&shared), watch, memory));
         Ok(shared)
     }
 
-    async fn run(self, table: TableId, shared: Arc<SharedWatch<C>>, watch: Watch) {
+    async fn run(self, table: TableId, shared: Arc<SharedWatch<C>>, watch: Watch, memory: Reservation) {
         let end = shared.ended.clone().drop_guard();
-        if let Some(Err(failure)) = shared.ended.run_until_cancelled(self.feed(&shared, watch)).await {
+        if let Some(Err(failure)) = shared.ended.run_until_cancelled(self.feed(&shared, watch, memory)).await
+        {
             let cause = failure.message;
             tracing::warn!(%table, cause, "Redis connections are closed, because they may miss events");
         }
@@ -96,9 +106,16 @@ impl<C: Consumer> SharedWatches<C> {
     }
 
     /// Returns when no connection needs the watch any more.
-    async fn feed(&self, shared: &Arc<SharedWatch<C>>, mut watch: Watch) -> Result<(), Failure> {
+    async fn feed(
+        &self,
+        shared: &Arc<SharedWatch<C>>,
+        mut watch: Watch,
+        mut memory: Reservation,
+    ) -> Result<(), Failure> {
         let mut used_at = clock::now();
         while !shared.has_ended() {
+            // The number of partitions limits it.
+            memory.force_resize(C::HELD_BYTES + watch.held_bytes());
             shared.consumer.consume(watch.next().await?.events).await;
             shared.positions.send_replace(watch.positions().collect());
             // No connection joins under this lock. The map and this task have one reference each.

@@ -11,10 +11,11 @@ use prost::Message as _;
 use proto::Right;
 use proto::failure;
 use proto::v1::interest::Which;
-use proto::v1::{BeginWatch, Event, Failure, Interest as Wire, Limit, Reason, WatchResponse};
+use proto::v1::{BeginWatch, Failure, Interest as Wire, Limit, Reason, WatchResponse};
 use state_machine::access::{AccessPolicy, common_prefix};
 use state_machine::meta::MapCache;
 use state_machine::partition::history::configured_retention;
+use state_machine::watch::interest::MAX_MATCH_STEPS;
 use state_machine::watch::resume_token::{self, RangePosition};
 use tokio::time::Instant;
 
@@ -22,10 +23,12 @@ use self::buffered_events::BufferedEvents;
 use self::partitions::watched_partition;
 use super::Subject;
 use super::partition_watch::{
-    EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedInterest, WatchedPartition,
+    EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedInterest, WatchedPartition, events_bytes,
+    interests_bytes,
 };
-use super::remote::RemoteWatch;
+use super::remote::{RemoteWatch, STREAM_BYTES};
 use crate::admission::Permit;
+use crate::memory::UserId;
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::raft::signal::Signal;
@@ -38,10 +41,10 @@ mod partitions;
 
 /// The maximum number of interests of a watch.
 const MAX_INTERESTS: usize = 10_000;
-/// The memory of one interest in one partition.
-const SUBSCRIPTION_BYTES: usize = 512;
-/// The memory of the connection for a partition without a replica on this node.
-const REMOTE_PARTITION_BYTES: usize = 48 << 10;
+/// The memory of a partition without its interests.
+const PARTITION_BYTES: usize = 2 << 10;
+/// The steps of one interest for each read of a partition, and for each of its events.
+const INTEREST_STEPS: usize = 16;
 /// How often a watch reports its position, unless the client requests another interval.
 const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(300));
@@ -73,7 +76,8 @@ pub struct Watch {
     delayed: BTreeSet<PartitionId>,
     /// When to read them again.
     retry_at: Option<Instant>,
-    /// Partitions whose initial items are not complete yet.
+    /// Partitions whose initial items are not complete yet. Only the first is read. So the watch holds one
+    /// snapshot at a time, and no snapshot waits for the items of other partitions.
     pending_items: BTreeMap<PartitionId, PendingItems>,
     /// Events that were read and do not fit into one response.
     buffered: Option<BufferedEvents>,
@@ -87,6 +91,8 @@ pub struct Watch {
     progress_due: bool,
     /// Partitions that had no contact with their leader at the last progress message.
     without_contact: BTreeSet<PartitionId>,
+    /// The work since the watch last let other tasks run.
+    steps: usize,
     /// Watches of messages are not counted.
     gauge: Option<OpenWatch>,
 }
@@ -132,8 +138,8 @@ impl Watch {
     ) -> Result<Self, Failure> {
         router.access().wait_for_rights_of(&context.caller, context.deadline).await?;
         let policy = router.access().changes();
-        // Each interest needs its own right.
-        let permit = router.admit_without_quota(context, Action::Inspect)?;
+        // Each interest needs a further right. But even a watch without one enables the history.
+        let permit = router.admit_without_quota(context, Action::ReadTable(&begin.table))?;
         let table = router.find_table_or_refresh(context, &begin.table).await?;
         let map = router.watch_map();
         let settings = map.borrow().settings(table.id);
@@ -177,6 +183,7 @@ impl Watch {
             next_progress: clock::now() + progress,
             progress_due: false,
             without_contact: BTreeSet::new(),
+            steps: 0,
             gauge: (subject == Subject::Changes).then(|| OpenWatch::begin(router.metrics())),
             table,
         };
@@ -236,7 +243,8 @@ impl Watch {
                     self.pending_items
                         .insert(partition.id, PendingItems { min_revision: revision, started: false });
                 }
-                let watched = watched_partition(&self.table, partition, self.subject);
+                let watched =
+                    watched_partition(&self.table, partition, self.subject, UserId::of(&self.caller));
                 self.partitions.insert(
                     partition.id,
                     PartitionState { partition: watched, source: Source::Detached(positions), attempts: 0 },
@@ -249,14 +257,13 @@ impl Watch {
 
     /// The approximate memory of the watch, which counts as memory of its connection.
     pub fn held_bytes(&self) -> usize {
-        // A request to another node has copies of the keys.
-        let per_partition = self.interests.len() * SUBSCRIPTION_BYTES + 2 * self.interest_bytes;
+        let per_partition = PARTITION_BYTES + interests_bytes(self.interests.len(), self.interest_bytes);
         let remote = self.partitions.iter().filter(|(id, state)| match state.source {
             Source::Local(_) => false,
             Source::Remote(_) => true,
             Source::Detached(_) => self.router.groups().get(**id).is_none(),
         });
-        remote.count() * REMOTE_PARTITION_BYTES
+        remote.count() * STREAM_BYTES
             + per_partition * (self.partitions.len() + 1)
             + self.buffered.as_ref().map_or(0, |_| self.batch_bytes)
     }
@@ -310,7 +317,7 @@ impl Watch {
     /// Checks again whether the caller may read what it watches.
     fn check_rights(&mut self) -> Result<(), Failure> {
         let policy = Arc::clone(&self.policy.borrow_and_update());
-        policy.check(&self.caller, Action::Inspect)?;
+        policy.check(&self.caller, Action::ReadTable(self.table.name.as_str()))?;
         self.interests
             .values()
             .try_for_each(|(wire, _)| policy.check(&self.caller, read_of(&self.table, wire)))
@@ -353,7 +360,11 @@ impl Watch {
 
     /// Waits for the next response. If the future is dropped early, no events are lost.
     pub async fn next(&mut self) -> Result<WatchResponse, Failure> {
-        'response: loop {
+        loop {
+            if self.steps >= MAX_MATCH_STEPS {
+                self.steps = 0;
+                tokio::task::yield_now().await;
+            }
             // A busy watch may never wait below.
             if self.policy.has_changed().unwrap_or(false) {
                 self.check_rights()?;
@@ -365,19 +376,13 @@ impl Watch {
             if let Some(response) = self.next_buffered() {
                 return Ok(response);
             }
-            if !self.ready.is_empty() && self.pending_items.is_empty() {
+            if !self.ready.is_empty() {
                 self.poll_other_partitions()?;
-            }
-            while let Some(partition) = self.ready.pop_front() {
-                let has_read_disk = self.read_partition(partition)?;
+                self.read_ready_partition().await?;
                 if let Some(response) = self.next_buffered() {
                     return Ok(response);
                 }
-                // All further batches of a large table may be empty too.
-                if has_read_disk {
-                    tokio::task::yield_now().await;
-                    continue 'response;
-                }
+                continue;
             }
             if std::mem::take(&mut self.progress_due) {
                 self.check_contact()?;
@@ -411,17 +416,28 @@ impl Watch {
         WatchResponse { token, ..response }
     }
 
-    /// Reads the next events of a partition. Returns whether it has read history or initial items.
-    fn read_partition(&mut self, partition: PartitionId) -> Result<bool, Failure> {
-        if !self.attach(partition) {
-            return Ok(false);
+    /// Reads the next events of the first partition that is ready. Cancel safe.
+    async fn read_ready_partition(&mut self) -> Result<(), Failure> {
+        let Some(partition) = self.ready.front().copied() else { return Ok(()) };
+        self.steps += INTEREST_STEPS * (1 + self.interests.len());
+        if !self.awaits_turn_for_items(partition) && self.attach(partition) {
+            self.read_partition(partition).await?;
         }
-        let Some(state) = self.partitions.get_mut(&partition) else { return Ok(false) };
+        self.ready.pop_front();
+        Ok(())
+    }
+
+    fn awaits_turn_for_items(&self, partition: PartitionId) -> bool {
+        self.pending_items.contains_key(&partition) && self.pending_items.keys().next() != Some(&partition)
+    }
+
+    async fn read_partition(&mut self, partition: PartitionId) -> Result<(), Failure> {
+        let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
         let before = state.source.positions().to_vec();
         let result = match &mut state.source {
-            Source::Local(local) => local.read_batch(),
+            Source::Local(local) => local.read_batch().await,
             Source::Remote(remote) => remote.take(),
-            Source::Detached(..) => return Ok(false),
+            Source::Detached(..) => return Ok(()),
         };
         let batch = match result {
             Ok(batch) => batch,
@@ -432,7 +448,7 @@ impl Watch {
                 return if has_partial_items(&self.pending_items, partition) {
                     Err(restart_needed())
                 } else {
-                    Ok(false)
+                    Ok(())
                 };
             }
         };
@@ -448,21 +464,27 @@ impl Watch {
             NextRead::Immediately => self.ready.push_back(partition),
             NextRead::AfterDelay => drop(self.delayed.insert(partition)),
         }
+        // All further batches of a large table may be empty too.
         let has_read_disk = batch.from_history || self.pending_items.contains_key(&partition);
+        let event_steps = batch.events.len() * INTEREST_STEPS * (1 + self.interests.len());
+        self.steps += if has_read_disk { MAX_MATCH_STEPS } else { event_steps };
         let EventBatch { events, items_given, .. } = batch;
         if let Some(pending) = self.pending_items.get_mut(&partition) {
             pending.started |= !events.is_empty();
         }
-        let items_sent =
-            items_given && self.pending_items.remove(&partition).is_some() && self.pending_items.is_empty();
+        let has_given_items = items_given && self.pending_items.remove(&partition).is_some();
+        if has_given_items {
+            self.make_ready(self.pending_items.keys().take(1).copied().collect());
+        }
+        let items_sent = has_given_items && self.pending_items.is_empty();
         if !events.is_empty() || items_sent {
             if events.len() > self.max_events {
-                self.batch_bytes = events.iter().map(|event| size_of::<Event>() + event.encoded_len()).sum();
+                self.batch_bytes = events_bytes(&events);
             }
             self.buffered =
                 Some(BufferedEvents { partition, positions: before, events: events.into(), items_sent });
         }
-        Ok(has_read_disk)
+        Ok(())
     }
 
     /// Takes as many of the buffered events as fit into a response.

@@ -149,6 +149,32 @@ impl StoredChange {
         }
     }
 
+    /// A copy that shares no memory with this change, without the tree nodes.
+    fn copy(&self) -> Self {
+        let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+        let copy_item = |item: &StoredItem| StoredItem { value: copy(&item.value), ..*item };
+        let kind = match &self.kind {
+            ChangeKind::Put { key, item, before, .. } => ChangeKind::Put {
+                key: copy(key),
+                item: copy_item(item),
+                before: before.as_ref().map(copy_item),
+                tree_nodes: Vec::new(),
+            },
+            ChangeKind::Removed { key, expired, before } => ChangeKind::Removed {
+                key: copy(key),
+                expired: *expired,
+                before: before.as_ref().map(copy_item),
+            },
+            ChangeKind::Cleared => ChangeKind::Cleared,
+            ChangeKind::Message(message) => ChangeKind::Message(ChannelMessage {
+                channel: copy(&message.channel),
+                payload: copy(&message.payload),
+                is_shard: message.is_shard,
+            }),
+        };
+        Self { revision: self.revision, kind, redis_events: self.redis_events.clone() }
+    }
+
     fn encode(&self, out: &mut BytesMut) {
         let (kind, before) = match &self.kind {
             ChangeKind::Put { before, tree_nodes, .. } if tree_nodes.is_empty() => (PUT, before.as_ref()),
@@ -286,12 +312,23 @@ fn take_tree_nodes(bytes: &mut Bytes) -> Result<Vec<TreeNodeChange>, BadChanges>
     Ok(tree_nodes)
 }
 
-/// A change, with its position in the partition's history.
+/// A change, with its position in the partition's history. It keeps its whole log entry or record in memory.
 #[derive(Debug, Clone)]
 pub struct ChangeRef {
     /// The bucket of the key.
     pub bucket: Bucket,
     set: Arc<ChangeSet>,
+    at: usize,
+}
+
+/// A change that shares no memory with other data. Watches keep only these.
+#[derive(Debug)]
+pub struct OwnedChange {
+    /// The bucket of the key.
+    pub bucket: Bucket,
+    /// The partition's clock at the time of the change.
+    pub clock_ms: u64,
+    pub change: StoredChange,
     at: usize,
 }
 
@@ -328,6 +365,19 @@ impl ChangeRef {
     pub fn size(&self) -> usize {
         self.change().map_or(0, StoredChange::size)
     }
+
+    /// Copies the change for watchers.
+    pub fn to_owned_change(&self) -> Option<OwnedChange> {
+        let change = self.change()?.copy();
+        Some(OwnedChange { bucket: self.bucket, clock_ms: self.clock_ms(), change, at: self.at })
+    }
+}
+
+impl OwnedChange {
+    /// The position among all changes of the partition.
+    pub fn position(&self) -> (u64, Bucket, usize) {
+        (self.change.revision, self.bucket, self.at)
+    }
 }
 
 #[cfg(test)]
@@ -361,6 +411,24 @@ mod tests {
     #[test]
     fn changes_can_be_decoded() {
         assert_eq!(ChangeSet::decode(every_kind().encode()), Ok(every_kind()));
+    }
+
+    #[test]
+    fn an_owned_change_does_not_keep_its_record() {
+        let mut set = every_kind();
+        let message = ChannelMessage { channel: "c".into(), payload: "p".into(), is_shard: false };
+        set.changes.push(StoredChange::new(6, ChangeKind::Message(message)));
+        let record = set.encode();
+        let decoded = Arc::new(ChangeSet::decode(record.clone()).unwrap());
+        let changes = (0..).map_while(|at| ChangeRef::new(Bucket(0), Arc::clone(&decoded), at));
+        let owned: Vec<_> = changes.filter_map(|change| change.to_owned_change()).collect();
+        assert!(!record.is_unique());
+        drop(decoded);
+        assert!(record.is_unique());
+        if let ChangeKind::Put { tree_nodes, .. } = &mut set.changes[1].kind {
+            tree_nodes.clear();
+        }
+        assert_eq!(owned.into_iter().map(|owned| owned.change).collect::<Vec<_>>(), set.changes);
     }
 
     #[test]

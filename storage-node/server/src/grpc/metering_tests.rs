@@ -45,7 +45,7 @@ const MEMORY_FACTOR: usize = 4;
 const WORK_FACTOR: usize = 32;
 /// What a page with large values reserves in the pool `reads`, for each path that can copy a value.
 const PAGE_MEMORY_BYTES: usize = 10 << 20;
-/// The records of the history that a watch may have open within a poll. No pool counts them.
+/// The records of the history that a watch may have open within a poll. It reserves them in the pool `reads`.
 const HISTORY_MEMORY_BYTES: usize = 16 << 20;
 /// The bytes that a partition may allocate for a page, on another thread.
 const PAGE_WORK_BYTES: usize = 64 << 20;

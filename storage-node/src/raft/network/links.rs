@@ -114,8 +114,23 @@ impl Links {
 
     /// Opens a gRPC connection to a peer address.
     pub async fn connect(self: &Arc<Self>, address: &str) -> Result<Channel, tonic::transport::Error> {
+        self.connect_with_window(address, rpc::STREAM_WINDOW).await
+    }
+
+    /// The same with a limit on the data that each stream receives before it is read.
+    pub(super) async fn connect_with_window(
+        self: &Arc<Self>,
+        address: &str,
+        window_bytes: u32,
+    ) -> Result<Channel, tonic::transport::Error> {
         let links = Arc::clone(self);
-        rpc::connect_with(address, self.connect_timeout, Box::new(move |address| links.open(address))).await
+        rpc::connect_with(
+            address,
+            self.connect_timeout,
+            window_bytes,
+            Box::new(move |address| links.open(address)),
+        )
+        .await
     }
 
     pub(super) fn state(&self, address: &str) -> LinkState {

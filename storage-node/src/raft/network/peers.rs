@@ -172,8 +172,13 @@ impl Peers {
 
     /// Opens a separate gRPC connection to a node. None if the node is unreachable.
     pub async fn dial(&self, node: NodeId) -> Option<PeerClient<Channel>> {
+        self.dial_with_window(node, rpc::STREAM_WINDOW).await
+    }
+
+    /// The same with a limit on the data that each stream receives before it is read.
+    pub async fn dial_with_window(&self, node: NodeId, window_bytes: u32) -> Option<PeerClient<Channel>> {
         let address = self.shared.addresses.peer_address(node)?;
-        let channel = self.shared.links.connect(&address).await.ok()?;
+        let channel = self.shared.links.connect_with_window(&address, window_bytes).await.ok()?;
         Some(rpc::client(channel))
     }
 

@@ -20,7 +20,7 @@ pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between pings.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream may have about two full frames in flight.
-const STREAM_WINDOW: u32 = 8 << 20;
+pub(super) const STREAM_WINDOW: u32 = 8 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// Opens a connection to `host:port`.
@@ -28,13 +28,19 @@ type Opener = Box<dyn Fn(String) -> ConnectFuture + Send>;
 
 /// Connects directly to the peer address (`host:port`) of a node. Members use [`super::links`] instead.
 pub fn connect(address: &str, timeout: Duration) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
-    connect_with(address, timeout, Box::new(|address| Box::pin(async move { network::open(&address).await })))
+    connect_with(
+        address,
+        timeout,
+        STREAM_WINDOW,
+        Box::new(|address| Box::pin(async move { network::open(&address).await })),
+    )
 }
 
 /// Connects with `open`, which the channel also calls when it reconnects.
 pub(super) fn connect_with(
     address: &str,
     timeout: Duration,
+    window_bytes: u32,
     open: Opener,
 ) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
     Box::pin(async move {
@@ -44,7 +50,7 @@ pub(super) fn connect_with(
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
-            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_stream_window_size(window_bytes)
             .initial_connection_window_size(CONNECTION_WINDOW);
         let connector = service_fn(move |uri: Uri| {
             let opening = uri.authority().map(|address| open(address.to_string()));

@@ -11,6 +11,7 @@ use state_machine::partition::history::configured_retention;
 use state_machine::watch::resume_token;
 
 use super::{PartitionState, RETRY_DELAY, Source, Watch, restart_needed};
+use crate::memory::UserId;
 use crate::raft::Group;
 use crate::raft::health::Health;
 use crate::seams::clock;
@@ -67,7 +68,7 @@ impl Watch {
         if let Some(group) = replica.filter(|group| watched.is_recorded_by(group)) {
             let mut local = PartitionWatch::new(watched, group, &self.signal, positions);
             if let Some(from) = items_from {
-                local = local.with_items(from);
+                local = local.with_items(self.router.read_snapshots(), from);
             }
             for (id, (_, wanted)) in &self.interests {
                 local.add(*id, wanted.clone());
@@ -105,10 +106,11 @@ impl Watch {
             return Err(failure::no_history(table.name.as_str()));
         }
         let partitions = map.map().partitions_of(table.id);
+        let user = UserId::of(&self.caller);
         let same = |partition: &&Partition| {
-            self.partitions
-                .get(&partition.id)
-                .is_some_and(|state| state.partition == watched_partition(table, partition, self.subject))
+            self.partitions.get(&partition.id).is_some_and(|state| {
+                state.partition == watched_partition(table, partition, self.subject, user)
+            })
         };
         if partitions.len() == self.partitions.len() && partitions.iter().all(same) {
             return Ok(());
@@ -124,7 +126,7 @@ impl Watch {
         }
         let mut updated = BTreeMap::new();
         for partition in partitions {
-            let watched = watched_partition(table, partition, self.subject);
+            let watched = watched_partition(table, partition, self.subject, user);
             let state = match self.partitions.remove(&partition.id) {
                 Some(state) if state.partition == watched => state,
                 _ => {
@@ -141,7 +143,7 @@ impl Watch {
 
     /// Does what an idle watch waits for. Otherwise a partition that always has events would starve the others.
     pub(super) fn poll_other_partitions(&mut self) -> Result<(), Failure> {
-        if self.map.has_changed().unwrap_or(false) {
+        if self.pending_items.is_empty() && self.map.has_changed().unwrap_or(false) {
             self.apply_map()?;
         }
         if let Some(signalled) = self.signal.take().now_or_never() {
@@ -152,7 +154,7 @@ impl Watch {
         if self.retry_at.is_some_and(|retry_at| retry_at <= now) {
             self.retry_delayed();
         }
-        if now > self.next_progress + self.progress_interval {
+        if self.pending_items.is_empty() && now > self.next_progress + self.progress_interval {
             self.progress_due = false;
             self.next_progress = now + self.progress_interval;
             self.check_contact()?;
@@ -187,6 +189,7 @@ impl Watch {
         let without_contact: BTreeSet<PartitionId> = self
             .partitions
             .iter()
+            .filter(|(partition, _)| !self.awaits_turn_for_items(**partition))
             .filter(|(_, state)| match &state.source {
                 Source::Local(local) => !local.group().is_connected(),
                 // A new stream may need longer than a short interval for its first response.
@@ -211,12 +214,18 @@ impl Watch {
     }
 }
 
-pub(super) fn watched_partition(table: &Table, partition: &Partition, subject: Subject) -> WatchedPartition {
+pub(super) fn watched_partition(
+    table: &Table,
+    partition: &Partition,
+    subject: Subject,
+    user: UserId,
+) -> WatchedPartition {
     WatchedPartition {
         id: partition.id,
         table: table.id,
         bucket_count: table.buckets,
         buckets: partition.buckets,
         subject,
+        user,
     }
 }

@@ -8,9 +8,14 @@ use proto::v1::{Failure, Interest as Wire, Limit};
 
 use crate::change::ChangeKind;
 
+/// The steps that one task may take to match changes without a pause. They take a few milliseconds.
+pub const MAX_MATCH_STEPS: usize = 256 << 10;
+/// A comparison of this many bytes is one step.
+const BYTES_PER_STEP: usize = 256;
+
 /// A selection of keys in a table. Changes are matched once per distinct interest, however many
 /// watches have it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interest {
     /// A single key.
     Key(Bytes),
@@ -22,32 +27,33 @@ pub enum Interest {
     Messages,
 }
 
+/// The steps to compare a key with one interest.
+pub fn match_steps(key: &[u8]) -> usize {
+    1 + key.len() / BYTES_PER_STEP
+}
+
 impl Interest {
-    /// Validates an interest of a request.
+    /// Validates an interest of a request. It copies the keys, because a queue outlives the request.
     pub fn parse(wire: &Wire, max_key_bytes: usize) -> Result<Self, Failure> {
-        let check_length = |key: &Bytes| match key.len() > max_key_bytes {
+        let copy = |key: &Bytes| match key.len() > max_key_bytes {
             true => Err(failure::over_limit(Limit::KeyBytes, max_key_bytes as u64, key.len() as u64)),
-            false => Ok(()),
+            false => Ok(Bytes::copy_from_slice(key)),
         };
         match &wire.which {
             Some(Which::Key(key)) => {
                 if key.is_empty() {
                     return Err(failure::invalid("a watched key must not be empty"));
                 }
-                check_length(key)?;
-                Ok(Self::Key(key.clone()))
+                Ok(Self::Key(copy(key)?))
             }
-            Some(Which::Prefix(prefix)) => {
-                check_length(prefix)?;
-                Ok(Self::Prefix(prefix.clone()))
-            }
+            Some(Which::Prefix(prefix)) => Ok(Self::Prefix(copy(prefix)?)),
             Some(Which::Range(range)) => {
-                check_length(&range.start)?;
-                check_length(&range.end)?;
-                if !range.end.is_empty() && range.end <= range.start {
+                let start = copy(&range.start)?;
+                let end = copy(&range.end)?;
+                if !end.is_empty() && end <= start {
                     return Err(failure::invalid("the end of a watched range must be after its start"));
                 }
-                Ok(Self::Range(range.start.clone(), range.end.clone()))
+                Ok(Self::Range(start, end))
             }
             None => Ok(Self::Prefix(Bytes::new())),
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::{Bucket, PartitionId, TableId};
 
-use super::interest::Interest;
+use super::interest::{Interest, MAX_MATCH_STEPS, match_steps};
 use super::resume_token::RangePosition;
 use crate::change::ChangeRef;
 use crate::change::ChangeSet;
@@ -18,8 +18,10 @@ use crate::partition::history::{Floor, floors_of};
 
 /// How many bytes of history are read for one page, even if few of the changes match.
 const MAX_SCANNED_BYTES: usize = 4 << 20;
+/// A page has more steps than other tasks, because the next one must decode the open records again.
+const MAX_PAGE_STEPS: usize = 8 * MAX_MATCH_STEPS;
 /// The size of the records that are open at a time. Each bucket has one, and it can have the largest value.
-const MAX_OPEN_BYTES: usize = 16 << 20;
+pub const MAX_OPEN_BYTES: usize = 16 << 20;
 
 /// Changes of a partition, ordered by revision.
 #[derive(Debug)]
@@ -79,17 +81,20 @@ pub fn read(
     let mut changes = Vec::new();
     let mut bytes = 0;
     let mut scanned_bytes = 0;
+    let mut steps = 0;
     let mut last = positions.iter().map(|run| run.after).min().unwrap_or(0);
     while let Some((reader, current)) = readers.pop() {
         // A page always ends at the end of a revision. Clearing several buckets is a single
         // revision.
-        if current.revision() > last && (bytes >= max_bytes || scanned_bytes >= MAX_SCANNED_BYTES) {
+        let is_full = bytes >= max_bytes || scanned_bytes >= MAX_SCANNED_BYTES || steps >= MAX_PAGE_STEPS;
+        if current.revision() > last && is_full {
             return Ok(Page { changes, up_to: last });
         }
         last = current.revision();
         let size = current.change().map_or(0, crate::change::StoredChange::size);
-        // Each interest is compared with the key.
-        scanned_bytes += size + interests.len();
+        scanned_bytes += size;
+        steps += interests.len()
+            * current.change().and_then(|change| change.key()).map_or(1, |key| match_steps(key));
         if current
             .change()
             .is_some_and(|change| interests.iter().any(|interest| interest.selects(&change.kind)))

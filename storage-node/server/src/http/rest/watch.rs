@@ -200,8 +200,16 @@ fn events(
             // Before the events are converted, which takes several times their memory.
             let bytes = watch.held_bytes() + response.as_ref().map_or(0, prost::Message::encoded_len);
             let held = memory.as_mut().map_or(Ok(()), |memory| memory.resize(bytes));
-            match held.map_err(|_| failure::memory_limit_reached()).and(response) {
-                Ok(response) => queued = sse_events(response, values).into_iter(),
+            let response = held.map_err(|_| failure::memory_limit_reached()).and(response);
+            let events = response.map(|response| sse_events(response, values)).and_then(|events| {
+                // The body of the response counts each event that it takes, and takes the first at once.
+                let waiting = events.iter().skip(1).map(|event| size_of::<Bytes>() + event.len());
+                let bytes = watch.held_bytes() + waiting.sum::<usize>();
+                let held = memory.as_mut().map_or(Ok(()), |memory| memory.resize(bytes));
+                held.map(|()| events).map_err(|_| failure::memory_limit_reached())
+            });
+            match events {
+                Ok(events) => queued = events.into_iter(),
                 Err(failure) => return Some((Ok(problem_event(failure)), None)),
             }
         }
