@@ -267,6 +267,11 @@ impl Connections {
         self.limits.memory.pool.used()
     }
 
+    /// The pool that their memory comes from.
+    pub fn pool(&self) -> &Arc<Pool> {
+        &self.limits.memory.pool
+    }
+
     /// About how much more a client may take for work that could also wait, such as the rest of a pipeline.
     pub fn spare_bytes(&self, client: &ClientConnection) -> usize {
         self.limits.memory.spare_bytes(client)

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -18,6 +18,8 @@ use super::holder::{Holder, UserId};
 const HOLDER_MULTIPLE: usize = 3;
 /// A user gets five sixths, so its busiest table leaves room for its others.
 const USER_MULTIPLE: usize = 5;
+/// Data that can be dropped at any time may take this part of a pool.
+const EVICTABLE_DIVISOR: usize = 4;
 
 /// A number of bytes, or of other units.
 #[derive(Debug)]
@@ -26,6 +28,7 @@ pub struct Pool {
     /// It changes only under the lock.
     used: AtomicUsize,
     state: Mutex<State>,
+    evictable: OnceLock<Arc<Pool>>,
 }
 
 /// A part of a pool. Dropping it releases the part.
@@ -76,7 +79,12 @@ impl Drop for WaiterGuard<'_> {
 
 impl Pool {
     pub fn new(capacity: usize) -> Arc<Self> {
-        Arc::new(Self { capacity, used: AtomicUsize::new(0), state: Mutex::default() })
+        Arc::new(Self {
+            capacity,
+            used: AtomicUsize::new(0),
+            state: Mutex::default(),
+            evictable: OnceLock::new(),
+        })
     }
 
     pub fn capacity(&self) -> usize {
@@ -88,8 +96,25 @@ impl Pool {
         self.capacity / (HOLDER_MULTIPLE + 1) * HOLDER_MULTIPLE
     }
 
+    /// All reservations, also those in [`Self::evictable`].
     pub fn used(&self) -> usize {
+        self.required() + self.evictable.get().map_or(0, |evictable| evictable.used())
+    }
+
+    /// The reservations that limit further ones.
+    pub fn required(&self) -> usize {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// The part for data that can be dropped at any time. It has its own shares, and never makes another
+    /// reservation fail. In return, its holders drop their data while [`Self::must_evict`].
+    pub fn evictable(&self) -> &Arc<Self> {
+        self.evictable.get_or_init(|| Self::new(self.capacity / EVICTABLE_DIVISOR))
+    }
+
+    /// Whether other reservations need the memory of evictable data.
+    pub fn must_evict(&self) -> bool {
+        self.used() > self.capacity
     }
 
     pub fn used_by(&self, user: UserId) -> usize {
@@ -193,7 +218,7 @@ impl Pool {
 
     /// Checks whether a reservation may grow. The only one of a holder or a user needs no share.
     fn check(&self, state: &State, holder: Holder, from: usize, to: usize) -> Result<(), ReserveError> {
-        let free = self.capacity.checked_sub((self.used() - from).saturating_add(to));
+        let free = self.capacity.checked_sub((self.required() - from).saturating_add(to));
         let exceeds_share = |usage: Option<&Usage>, multiple: usize| {
             let others = usage.map_or(0, |usage| usage.bytes - from);
             others > 0 && others.saturating_add(to) > free.unwrap_or(0).saturating_mul(multiple)
@@ -208,7 +233,7 @@ impl Pool {
     }
 
     fn record(&self, state: &mut State, holder: Holder, from: usize, to: usize) {
-        self.used.store(self.used() - from + to, Ordering::Relaxed);
+        self.used.store(self.required() - from + to, Ordering::Relaxed);
         record_usage(&mut state.holders, holder, from, to);
         record_usage(&mut state.users, holder.user, from, to);
     }

@@ -26,7 +26,7 @@ pub fn reserve_result(
     if let Err(error) = memory.resize(bytes) {
         let held = pool.used_by_holder(holder);
         // One result must reach its connection, because only that closes the stalled clients that fill the pool.
-        let is_first = held == 0 && pool.used() <= pool.capacity();
+        let is_first = held == 0 && pool.required() <= pool.capacity();
         if held + bytes > HOLDER_ALLOWANCE_BYTES && !is_first {
             return Err(error);
         }

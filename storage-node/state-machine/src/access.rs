@@ -230,6 +230,15 @@ impl AccessPolicy {
         self.user(caller).is_ok_and(|user| user.is_none_or(|user| permits(user, action)))
     }
 
+    /// The prefixes of the keys of a table that the caller may read.
+    pub fn readable_prefixes(&self, caller: &Caller, table: &str) -> Vec<Bytes> {
+        match self.user(caller) {
+            Ok(Some(user)) => prefixes(user, Some(name_of(table)), Right::Read).cloned().collect(),
+            Ok(None) => vec![Bytes::new()],
+            Err(_) => Vec::new(),
+        }
+    }
+
     /// Whether any caller with this [`Caller::user_name`] could read a key. It does not check a login.
     pub fn grants_read(&self, user_name: &str, table: &str, key: &[u8]) -> bool {
         let action = Action::Keys { table, prefix: key, right: Right::Read };

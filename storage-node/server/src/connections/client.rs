@@ -153,7 +153,7 @@ impl ClientConnection {
         Ok(())
     }
 
-    pub(super) fn holder(&self) -> Holder {
+    pub fn holder(&self) -> Holder {
         self.user.get().unwrap_or(&UserId::ANONYMOUS).holder(Purpose::Connections(self.protocol))
     }
 

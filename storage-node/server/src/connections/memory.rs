@@ -61,7 +61,7 @@ impl RequestMemory {
     /// What is left of half the share of a client's user, and at most half of the free memory.
     pub(super) fn spare_bytes(&self, client: &ClientConnection) -> usize {
         let half_share = self.pool.max_share() / 2;
-        let used = self.pool.used();
+        let used = self.pool.required();
         // The usual case takes no lock.
         let own = if used < half_share / 2 { used } else { self.used_by_user_of(client) };
         half_share.saturating_sub(own).min(self.pool.capacity().saturating_sub(used) / 2)
@@ -108,7 +108,7 @@ impl Account {
             return Err(MemoryLimitReached);
         }
         let needs_login =
-            self.client.is_unauthenticated() && pool.used() - before + after > pool.capacity() / 2;
+            self.client.is_unauthenticated() && pool.required() - before + after > pool.capacity() / 2;
         self.reservation.transfer(self.client.holder());
         if needs_login || self.reservation.resize(after).is_err() {
             let user = self.reservation.holder().user;

@@ -7,6 +7,9 @@
 //!
 //! Only a change with a later revision than the read invalidates a key. So a replica that is behind causes no
 //! false invalidations, which locks on top of tracking rely on. If the watch ends, the connection closes.
+//!
+//! It also closes as soon as its caller loses a right that tracking has relied on. If that waited for the next
+//! invalidation, the end of the connection would reveal a write of a key that the caller may not read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,22 +19,29 @@ use commands::Reply;
 use futures::FutureExt as _;
 use futures::future::select_all;
 use parking_lot::Mutex;
-use placement::Table;
+use placement::{Table, TableId};
 use proto::Right;
 use proto::v1::{Failure, KeyAccess, Reason};
+use state_machine::access::AccessPolicy;
+use storage_node::memory::{Purpose, UserId};
 use storage_node::security::access::Action;
 use storage_node::watch::shared::SharedWatch;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 pub use self::invalidations::Invalidation;
 use self::invalidations::Invalidations;
+use self::memory::EvictableMemory;
 pub use self::options::{Mode, Options};
 pub use self::table::TrackedTable;
 use super::RespServer;
 use super::clients::Client;
 use super::command_batch::OPERATION_TIMEOUT;
-use crate::connection_memory::ConnectionMemory;
+use super::errors::CommandError;
+use crate::connections::ClientConnection;
 
 mod invalidations;
+mod memory;
 mod options;
 mod table;
 
@@ -46,30 +56,48 @@ pub struct Tracking {
     /// Whether CLIENT CACHING applies to the current command or transaction.
     pub is_caching_given: bool,
     /// It has the caller, whose rights apply.
-    pub server: RespServer,
+    server: RespServer,
     id: u64,
-    memory: ConnectionMemory,
+    /// The user whose share of the memory the keys use.
+    user: UserId,
+    policy: Mutex<watch::Receiver<Arc<AccessPolicy>>>,
+    has_lost_right: CancellationToken,
     invalidations: Arc<Invalidations>,
     /// By the name of the table. With OPTIN, only a tracked read joins one, because that enables the history.
-    watches: Mutex<BTreeMap<String, Arc<SharedWatch<TrackedTable>>>>,
+    tables: Mutex<BTreeMap<String, JoinedTable>>,
+}
+
+struct JoinedTable {
+    id: TableId,
+    watch: Arc<SharedWatch<TrackedTable>>,
+    /// The prefixes of all keys that may be tracked. A broadcast has its own in the options.
+    readable: Vec<Bytes>,
 }
 
 /// The client may miss an invalidation. It drops its cache when its connection closes.
 pub struct TrackingLost;
 
 impl Tracking {
-    pub fn new(id: u64, server: RespServer, memory: ConnectionMemory, options: Options) -> Self {
-        let invalidations = Arc::new(Invalidations::new(memory.empty_reservation()));
+    pub fn new(id: u64, server: RespServer, client: &ClientConnection, options: Options) -> Self {
+        let memory = EvictableMemory::new(server.shared.connections.pool(), client.holder());
         Self {
             options,
             redirect: None,
             is_caching_given: false,
             id,
+            user: client.holder().user,
+            policy: Mutex::new(server.operations.node().access.changes()),
+            has_lost_right: CancellationToken::new(),
             server,
-            memory,
-            invalidations,
-            watches: Mutex::default(),
+            invalidations: Arc::new(Invalidations::new(memory)),
+            tables: Mutex::default(),
         }
+    }
+
+    /// Continues with the rights of another caller.
+    pub fn set_server(&mut self, server: RespServer) {
+        self.server = server;
+        self.check_rights();
     }
 
     /// Prepares for a table that is selected, so that the first read need not wait: locks of rueidis allow it 20 ms.
@@ -100,9 +128,7 @@ impl Tracking {
 
     /// Joins the watch of a table.
     pub async fn join(&self, table: &str) -> Result<(), Failure> {
-        for prefix in &self.options.prefixes {
-            self.server.require(Action::Keys { table, prefix, right: Right::Read })?;
-        }
+        self.require_prefixes(table, &self.options)?;
         let member = self.server.operations.member()?;
         let context = self.server.operations.context(OPERATION_TIMEOUT);
         let found: Table = member.router.find_table_or_refresh(&context, table).await?;
@@ -111,27 +137,35 @@ impl Tracking {
         let watch = watches
             .join(&member.router, &context, &found, &stop, || TrackedTable::new(found.buckets))
             .await?;
-        self.register(&watch.consumer);
         // The parts of a pipeline join at the same time. The first watch stays, even if it has ended.
-        let earlier =
-            Arc::clone(self.watches.lock().entry(table.to_owned()).or_insert_with(|| Arc::clone(&watch)));
-        if !Arc::ptr_eq(&earlier, &watch) {
-            watch.consumer.remove(self.id);
-        }
+        self.tables.lock().entry(table.to_owned()).or_insert_with(|| {
+            let joined = JoinedTable { id: found.id, watch, readable: Vec::new() };
+            self.register(&joined);
+            joined
+        });
+        self.check_rights();
         Ok(())
     }
 
     /// Adds the options of a further CLIENT TRACKING ON.
-    pub fn extend(&mut self, options: Options) -> commands::Result<()> {
+    pub fn extend(&mut self, options: Options, selected: &str) -> Result<(), CommandError> {
+        // The prefixes apply to all tables that the connection has joined.
+        let tables = self.tables.lock();
+        for table in tables.keys().map(String::as_str).chain([selected]) {
+            self.require_prefixes(table, &options)?;
+        }
         self.options.extend(options)?;
         self.is_caching_given = false;
-        self.watches.lock().values().for_each(|watch| self.register(&watch.consumer));
+        tables.values().for_each(|joined| self.register(joined));
         Ok(())
     }
 
     /// Tracks the keys that commands have read. Their own writes invalidate at once.
     pub fn record(&self, table: &str, accesses: &[KeyAccess]) {
-        let Some(watch) = self.watches.lock().get(table).cloned() else { return };
+        let Some(watch) = self.tables.lock().get(table).map(|joined| Arc::clone(&joined.watch)) else {
+            return;
+        };
+        self.check_changed_rights();
         for access in accesses {
             if access.is_write {
                 watch.consumer.record_write(self.id, access);
@@ -146,8 +180,13 @@ impl Tracking {
 
     /// Waits until [`Self::take`] may have a result. Cancel safe.
     pub async fn wait(&self) {
-        let watches: Vec<_> = self.watches.lock().values().cloned().collect();
-        let mut waits = vec![self.invalidations.wait().boxed()];
+        let watches: Vec<_> = self.tables.lock().values().map(|joined| Arc::clone(&joined.watch)).collect();
+        let mut policy = self.policy.lock().clone();
+        let mut waits = vec![
+            self.invalidations.wait().boxed(),
+            self.has_lost_right.cancelled().boxed(),
+            policy.changed().map(drop).boxed(),
+        ];
         waits.extend(watches.iter().map(|watch| watch.ended().boxed()));
         waits.extend(self.redirect.as_ref().map(|client| client.kill.cancelled().boxed()));
         select_all(waits).await;
@@ -156,10 +195,10 @@ impl Tracking {
     /// The invalidations that are due.
     pub fn take(&self) -> Result<Vec<Invalidation>, TrackingLost> {
         let due = self.invalidations.take();
-        let watches = self.watches.lock();
-        let is_lost = watches.values().any(|watch| watch.has_ended())
+        self.check_changed_rights();
+        let is_lost = self.tables.lock().values().any(|joined| joined.watch.has_ended())
             || self.redirect.as_ref().is_some_and(|client| client.kill.is_cancelled())
-            || !due.is_empty() && !watches.keys().all(|table| self.may_still_read(table));
+            || self.has_lost_right.is_cancelled();
         if is_lost { Err(TrackingLost) } else { Ok(due) }
     }
 
@@ -181,31 +220,56 @@ impl Tracking {
     /// The memory of the prefixes, in the options and in each table.
     pub fn held_bytes(&self) -> usize {
         let bytes: usize = self.options.prefixes.iter().map(|prefix| size_of::<Bytes>() + prefix.len()).sum();
-        bytes * (1 + self.watches.lock().len())
+        bytes * (1 + self.tables.lock().len())
     }
 
-    fn register(&self, table: &TrackedTable) {
-        table.add(self.id, &self.invalidations, self.memory.empty_reservation(), &self.options.prefixes);
+    fn register(&self, table: &JoinedTable) {
+        let holder = self.user.holder(Purpose::Waits(table.id));
+        let memory = EvictableMemory::new(self.server.shared.connections.pool(), holder);
+        table.watch.consumer.add(self.id, &self.invalidations, memory, &self.options.prefixes);
     }
 
     fn has_joined(&self, table: &str) -> bool {
-        self.watches.lock().contains_key(table)
+        self.tables.lock().contains_key(table)
     }
 
     fn tracks_reads(&self) -> bool {
         (self.options.mode == Mode::OptIn) == self.is_caching_given
     }
 
-    fn may_still_read(&self, table: &str) -> bool {
-        let may_read =
-            |prefix: &Bytes| self.server.permits(Action::Keys { table, prefix, right: Right::Read });
-        self.server.permits(Action::ReadTable(table)) && self.options.prefixes.iter().all(may_read)
+    fn require_prefixes(&self, table: &str, options: &Options) -> Result<(), Failure> {
+        let require =
+            |prefix: &Bytes| self.server.require(Action::Keys { table, prefix, right: Right::Read });
+        options.prefixes.iter().try_for_each(require)
+    }
+
+    fn check_changed_rights(&self) {
+        if self.policy.lock().has_changed().unwrap_or(false) {
+            self.check_rights();
+        }
+    }
+
+    /// Notices if the caller may no longer read all keys that may be tracked.
+    fn check_rights(&self) {
+        let policy = Arc::clone(&self.policy.lock().borrow_and_update());
+        let caller = self.server.operations.caller();
+        for (table, joined) in &mut *self.tables.lock() {
+            let earlier = std::mem::replace(&mut joined.readable, policy.readable_prefixes(caller, table));
+            let may_read = |prefix: &Bytes| policy.may_read(caller, table, prefix);
+            let has_rights = match self.options.mode {
+                Mode::Broadcast => self.options.prefixes.iter().all(may_read),
+                Mode::AllReads | Mode::OptIn | Mode::OptOut => earlier.iter().all(may_read),
+            };
+            if !has_rights {
+                self.has_lost_right.cancel();
+            }
+        }
     }
 }
 
 impl Drop for Tracking {
     fn drop(&mut self) {
-        self.watches.get_mut().values().for_each(|watch| watch.consumer.remove(self.id));
+        self.tables.get_mut().values().for_each(|joined| joined.watch.consumer.remove(self.id));
         // The cache of the client outlives this connection, but would get no further invalidations.
         if let Some(client) = &self.redirect {
             client.invalidate(Invalidation::All);

@@ -89,7 +89,7 @@ impl Ticker {
 /// The first late check may already exceed the election timeout. Requests take their memory before they take
 /// processor time, so a backlog warns the other nodes earlier.
 fn expects_late_messages(lateness: Duration, interval: Duration, requests: &Pool) -> bool {
-    lateness > interval || requests.used() > requests.capacity() / BACKLOG_DIVISOR
+    lateness > interval || requests.required() > requests.capacity() / BACKLOG_DIVISOR
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ impl Session {
         self.server.operations = self.server.operations.with_caller(caller);
         self.is_permitted = false;
         if let Some(tracking) = &mut self.tracking {
-            tracking.server = self.server.clone();
+            tracking.set_server(self.server.clone());
         }
     }
 

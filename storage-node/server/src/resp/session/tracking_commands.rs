@@ -6,7 +6,6 @@ use bytes::{Bytes, BytesMut};
 use commands::Error;
 use commands::arguments::{is, rest, word};
 use commands::reply::{Reply, Version};
-use proto::Right;
 use storage_node::security::access::Action;
 
 use super::Session;
@@ -32,13 +31,10 @@ impl Session {
         let redirect =
             redirect_id.filter(|other| *other != id).map(|other| self.find_redirect(other)).transpose()?;
         if let Some(tracking) = &mut self.tracking {
-            for prefix in &options.prefixes {
-                self.server.require(Action::Keys { table: &self.table, prefix, right: Right::Read })?;
-            }
-            tracking.extend(options)?;
+            tracking.extend(options, &self.table)?;
             tracking.redirect = redirect;
         } else {
-            let mut tracking = Box::new(Tracking::new(id, self.server.clone(), self.memory.clone(), options));
+            let mut tracking = Box::new(Tracking::new(id, self.server.clone(), &self.connection, options));
             tracking.select(&self.table).await?;
             tracking.redirect = redirect;
             self.tracking = Some(tracking);

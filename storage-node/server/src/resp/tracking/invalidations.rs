@@ -9,7 +9,7 @@ use proto::v1::KeyAccess;
 use tokio::sync::Notify;
 
 use super::CHANNEL;
-use crate::connection_memory::MemoryReservation;
+use super::memory::EvictableMemory;
 
 const MAX_PENDING_BYTES: usize = 4 << 20;
 const PENDING_KEY_BYTES: usize = 128;
@@ -28,7 +28,7 @@ pub struct Invalidations {
 struct PendingInvalidations {
     keys: BTreeMap<Bytes, PendingKey>,
     has_all: bool,
-    memory: MemoryReservation,
+    memory: EvictableMemory,
 }
 
 struct PendingKey {
@@ -52,29 +52,37 @@ impl Invalidation {
 }
 
 impl Invalidations {
-    pub fn new(memory: MemoryReservation) -> Self {
+    pub fn new(memory: EvictableMemory) -> Self {
         let pending = PendingInvalidations { keys: BTreeMap::new(), has_all: false, memory };
         Self { pending: Mutex::new(pending), has_pending: Notify::new() }
     }
 
     pub fn add(&self, key: &[u8], revision: u64, cached_version: Option<u64>) {
         let mut pending = self.pending.lock();
+        if pending.has_all {
+            return;
+        }
         if let Some(last) = pending.keys.get_mut(key) {
             last.revision = revision.max(last.revision);
             last.cached_version = None;
         } else if pending.memory.bytes() < MAX_PENDING_BYTES
-            && pending.memory.grow(PENDING_KEY_BYTES + key.len()).is_ok()
+            && pending.memory.grow(PENDING_KEY_BYTES + key.len())
         {
             pending.keys.insert(Bytes::copy_from_slice(key), PendingKey { revision, cached_version });
         } else {
-            pending.has_all = true;
+            pending.replace_by_all();
         }
         self.has_pending.notify_one();
     }
 
     pub fn add_all(&self) {
-        self.pending.lock().has_all = true;
+        self.pending.lock().replace_by_all();
         self.has_pending.notify_one();
+    }
+
+    /// Whether requests need the memory of the keys.
+    pub fn must_evict(&self) -> bool {
+        self.pending.lock().memory.must_evict()
     }
 
     /// Removes a key, if this write is its only change since the client has read it.
@@ -85,6 +93,7 @@ impl Invalidations {
             && key.revision <= write.revision
         {
             pending.keys.remove(&write.key);
+            pending.memory.release(PENDING_KEY_BYTES + write.key.len());
         }
     }
 
@@ -95,9 +104,16 @@ impl Invalidations {
 
     pub fn take(&self) -> Vec<Invalidation> {
         let mut pending = self.pending.lock();
-        // Releasing memory never fails.
-        let _ = pending.memory.resize(0);
+        pending.memory.release_all();
         let keys = std::mem::take(&mut pending.keys).into_keys().map(Invalidation::Key);
         if std::mem::take(&mut pending.has_all) { vec![Invalidation::All] } else { keys.collect() }
+    }
+}
+
+impl PendingInvalidations {
+    fn replace_by_all(&mut self) {
+        self.has_all = true;
+        self.keys.clear();
+        self.memory.release_all();
     }
 }

@@ -12,19 +12,24 @@ use placement::empty_key::redis_key;
 use placement::{BucketCount, Slot};
 use proto::v1::event::Kind;
 use proto::v1::{Event, KeyAccess};
+use storage_node::admission::pattern_pacer::StepCount;
+use storage_node::seams::runtime;
 use storage_node::watch::Subject;
 use storage_node::watch::shared::Consumer;
-use tokio::task::coop::consume_budget;
 
 use super::invalidations::Invalidations;
-use crate::connection_memory::MemoryReservation;
+use super::memory::EvictableMemory;
 
 /// With more tracked keys, a connection must drop its cache and begin again.
 const MAX_TRACKED_BYTES: usize = 32 << 20;
-const TRACKED_KEY_BYTES: usize = 160;
+const TRACKED_KEY_BYTES: usize = 208;
+/// The time to pass a change to one connection, in the steps of a pattern.
+const READER_STEPS: usize = 64;
 
 pub struct TrackedTable {
     buckets: BucketCount,
+    /// A client must not know which keys share a cell with its own.
+    seed: u64,
     state: Mutex<State>,
 }
 
@@ -43,7 +48,7 @@ struct State {
 struct Reader {
     invalidations: Arc<Invalidations>,
     keys: BTreeMap<Bytes, FirstRead>,
-    memory: MemoryReservation,
+    memory: EvictableMemory,
 }
 
 struct FirstRead {
@@ -54,7 +59,11 @@ struct FirstRead {
 impl TrackedTable {
     pub(super) fn new(buckets: BucketCount) -> Self {
         let changed = vec![0; usize::from(Slot::COUNT)];
-        Self { buckets, state: Mutex::new(State { changed, ..State::default() }) }
+        Self {
+            buckets,
+            seed: runtime::random_u64(),
+            state: Mutex::new(State { changed, ..State::default() }),
+        }
     }
 
     /// Adds a connection, or changes its prefixes.
@@ -62,7 +71,7 @@ impl TrackedTable {
         &self,
         id: u64,
         invalidations: &Arc<Invalidations>,
-        memory: MemoryReservation,
+        memory: EvictableMemory,
         prefixes: &BTreeSet<Bytes>,
     ) {
         let mut state = self.state.lock();
@@ -89,9 +98,7 @@ impl TrackedTable {
         };
         if let Some(changed) = state.changed.get(self.cell_of(key)).filter(|changed| **changed > revision) {
             reader.invalidations.add(key, *changed, Some(version));
-        } else if reader.memory.bytes() < MAX_TRACKED_BYTES
-            && reader.memory.grow(TRACKED_KEY_BYTES + key.len()).is_ok()
-        {
+        } else if let Some(reader) = state.reserve(id, TRACKED_KEY_BYTES + key.len()) {
             let key = Bytes::copy_from_slice(key);
             reader.keys.insert(key.clone(), FirstRead { revision, version });
             state.keys.insert((key, id));
@@ -105,14 +112,16 @@ impl TrackedTable {
         self.state.lock().invalidate(id, &write.key, write.revision);
     }
 
-    fn apply(&self, event: &Event) {
+    /// Returns the number of connections that it has visited.
+    fn apply(&self, event: &Event) -> usize {
         let state = &mut *self.state.lock();
         if event.kind() == Kind::Clear {
             let cells = state.changed.get_mut(event.first_slot as usize..=event.last_slot as usize);
             cells.unwrap_or_default().fill(event.revision);
             let readers: Vec<u64> = state.readers.keys().copied().collect();
-            readers.into_iter().for_each(|id| state.invalidate_all(id));
-            return;
+            state.keys.clear();
+            readers.iter().for_each(|id| state.invalidate_all(*id));
+            return readers.len();
         }
         let key = redis_key(event.key.clone());
         if let Some(changed) = state.changed.get_mut(self.cell_of(&key)) {
@@ -120,7 +129,7 @@ impl TrackedTable {
         }
         let readers: Vec<u64> =
             state.keys.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, id)| *id).collect();
-        readers.into_iter().for_each(|id| state.invalidate(id, &key, event.revision));
+        readers.iter().for_each(|id| state.invalidate(*id, &key, event.revision));
         for (id, prefixes) in &state.prefixes {
             let closest = prefixes.range::<[u8], _>((Unbounded, Included(&key[..]))).next_back();
             if closest.is_some_and(|prefix| key.starts_with(prefix))
@@ -129,12 +138,25 @@ impl TrackedTable {
                 reader.invalidations.add(&key, event.revision, None);
             }
         }
+        readers.len() + state.prefixes.len()
+    }
+
+    /// Invalidates all keys of connections, as long as requests need their memory.
+    fn evict(&self) {
+        let mut state = self.state.lock();
+        let must_evict = |reader: &Reader| reader.memory.must_evict() || reader.invalidations.must_evict();
+        let mut next = 0;
+        while let Some((&id, _)) = state.readers.range(next..).find(|(_, reader)| must_evict(reader)) {
+            state.invalidate_all(id);
+            next = id + 1;
+        }
     }
 
     /// Revisions are comparable within a bucket. Its keys are spread over as many cells as it has slots.
     fn cell_of(&self, key: &[u8]) -> usize {
         let slots = self.buckets.slots_of(self.buckets.bucket_of_key(key));
         let mut hasher = DefaultHasher::new();
+        hasher.write_u64(self.seed);
         hasher.write(key);
         usize::from(*slots.start()) + hasher.finish() as usize % slots.len()
     }
@@ -143,12 +165,13 @@ impl TrackedTable {
 impl Consumer for TrackedTable {
     const SUBJECT: Subject = Subject::Changes;
     const CONTACT_INTERVAL: Duration = Duration::from_secs(3);
+    const HELD_BYTES: usize = Slot::COUNT as usize * size_of::<u64>();
 
     async fn consume(&self, events: Vec<Event>) {
         for event in merge_clears(events) {
-            self.apply(&event);
-            consume_budget().await;
+            StepCount(1 + self.apply(&event) * READER_STEPS).charge().await;
         }
+        self.evict();
     }
 }
 
@@ -168,14 +191,31 @@ fn merge_clears(mut events: Vec<Event>) -> Vec<Event> {
 }
 
 impl State {
+    /// Reserves the memory of a tracked key. At the share of a user, its connection with the most keys loses them.
+    /// Otherwise idle connections would keep a new one from tracking any.
+    fn reserve(&mut self, id: u64, bytes: usize) -> Option<&mut Reader> {
+        let memory =
+            &mut self.readers.get_mut(&id).filter(|own| own.memory.bytes() < MAX_TRACKED_BYTES)?.memory;
+        if memory.grow(bytes) {
+            return self.readers.get_mut(&id);
+        }
+        let holder = memory.holder();
+        let of_user = self.readers.iter().filter(|(_, reader)| reader.memory.holder() == holder);
+        let (&largest, _) = of_user
+            .filter(|(_, reader)| !reader.keys.is_empty())
+            .max_by_key(|(_, reader)| reader.memory.bytes())?;
+        self.invalidate_all(largest);
+        let reader = self.readers.get_mut(&id)?;
+        reader.memory.grow(bytes).then_some(reader)
+    }
+
     /// Invalidates a key for a connection, if it has read it before this revision.
     fn invalidate(&mut self, id: u64, key: &[u8], revision: u64) {
         if let Some(reader) = self.readers.get_mut(&id)
             && reader.keys.get(key).is_some_and(|read| read.revision < revision)
             && let Some((key, read)) = reader.keys.remove_entry(key)
         {
-            // Releasing memory never fails.
-            let _ = reader.memory.resize(reader.memory.bytes().saturating_sub(TRACKED_KEY_BYTES + key.len()));
+            reader.memory.release(TRACKED_KEY_BYTES + key.len());
             reader.invalidations.add(&key, revision, Some(read.version));
             self.keys.remove(&(key, id));
         }
@@ -186,28 +226,34 @@ impl State {
         for key in std::mem::take(&mut reader.keys).into_keys() {
             self.keys.remove(&(key, id));
         }
-        // Releasing memory never fails.
-        let _ = reader.memory.resize(0);
+        reader.memory.release_all();
         reader.invalidations.add_all();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use storage_node::observability::Protocol;
+    use storage_node::memory::{Holder, Pool, Purpose, UserId};
 
     use super::super::Invalidation;
     use super::*;
-    use crate::connection_memory::ConnectionMemory;
-    use crate::connections::{ClientConnection, Connections};
+
+    const HOLDER: Holder = Holder { user: UserId::ANONYMOUS, purpose: Purpose::Peers };
 
     fn table(max_bytes: usize) -> (TrackedTable, Arc<Invalidations>) {
-        let permit = Connections::new(1, max_bytes).admit(ClientConnection::local(Protocol::Redis)).unwrap();
-        let memory = ConnectionMemory::new(permit);
-        let invalidations = Arc::new(Invalidations::new(memory.empty_reservation()));
         let table = TrackedTable::new(BucketCount::new(4).unwrap());
-        table.add(1, &invalidations, memory.empty_reservation(), &BTreeSet::new());
+        let invalidations = add_reader(&table, &Pool::new(max_bytes), 1);
         (table, invalidations)
+    }
+
+    fn add_reader(table: &TrackedTable, pool: &Arc<Pool>, id: u64) -> Arc<Invalidations> {
+        let invalidations = Arc::new(Invalidations::new(EvictableMemory::new(pool, HOLDER)));
+        table.add(id, &invalidations, EvictableMemory::new(pool, HOLDER), &BTreeSet::new());
+        invalidations
+    }
+
+    fn read_keys(table: &TrackedTable, id: u64, count: u32) {
+        (0..count).for_each(|number| table.record_read(id, &access(&number.to_be_bytes(), 1, 0)));
     }
 
     fn access(key: &[u8], revision: u64, version: u64) -> KeyAccess {
@@ -255,8 +301,34 @@ mod tests {
     #[test]
     fn a_connection_without_memory_must_drop_its_cache() {
         let (table, invalidations) = table(1 << 20);
-        (0..20_000_u32).for_each(|number| table.record_read(1, &access(&number.to_be_bytes(), 1, 0)));
+        read_keys(&table, 1, 20_000);
         assert_eq!(invalidations.take(), [Invalidation::All]);
         assert!(table.state.lock().keys.len() < 10_000);
+    }
+
+    #[test]
+    fn at_the_share_of_a_user_its_largest_connection_drops_its_cache() {
+        let pool = Pool::new(1 << 20);
+        let table = TrackedTable::new(BucketCount::new(4).unwrap());
+        let readers = [1, 2, 3].map(|id| add_reader(&table, &pool, id));
+        for (id, count) in [(1, 100), (2, 700), (3, 300)] {
+            read_keys(&table, id, count);
+        }
+        assert_eq!(readers.map(|reader| reader.take()), [vec![], vec![Invalidation::All], vec![]]);
+    }
+
+    #[tokio::test]
+    async fn tracked_keys_give_their_memory_to_requests() {
+        let pool = Pool::new(1 << 20);
+        let table = TrackedTable::new(BucketCount::new(4).unwrap());
+        let invalidations = add_reader(&table, &pool, 1);
+        read_keys(&table, 1, 1000);
+        assert!(pool.used() > 200_000);
+        table.consume(Vec::new()).await;
+        assert_eq!(invalidations.take(), []);
+        let _request = pool.try_reserve(HOLDER, pool.capacity()).unwrap();
+        table.consume(Vec::new()).await;
+        assert_eq!(invalidations.take(), [Invalidation::All]);
+        assert_eq!(pool.used(), pool.capacity());
     }
 }
