@@ -1,5 +1,5 @@
 //! The values that this node has read for a response that is not complete yet. A complete response counts as
-//! memory of its connection.
+//! memory of its connection. What a blocked command holds on the leader counts in the same way.
 
 use std::sync::Arc;
 

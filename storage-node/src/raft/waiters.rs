@@ -3,7 +3,8 @@
 //! A waiter is only woken. The node of its client then sends the command again, if the client is still connected.
 //! So no element is popped for a client that has left while it waited.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,13 +14,14 @@ use tokio::sync::Notify;
 /// When the client began to wait, and a number that is unique.
 type Position = (u64, u64);
 
-/// The waiters of a partition. Connections and forwarded requests limit their number.
+/// The waiters of a partition. Their requests reserve their memory.
 #[derive(Debug, Default)]
 pub struct Waiters(Mutex<Queues>);
 
 #[derive(Debug, Default)]
 struct Queues {
-    by_key: HashMap<Bytes, BTreeMap<Position, Arc<Notify>>>,
+    /// Each entry has the key of its own request, so none keeps the buffer of a request that has ended.
+    by_key: BTreeMap<(Bytes, Position), Arc<Notify>>,
     last_number: u64,
 }
 
@@ -39,7 +41,7 @@ impl Waiters {
         queues.last_number += 1;
         let position = (since_ms, queues.last_number);
         for key in keys {
-            queues.by_key.entry(key.clone()).or_default().insert(position, Arc::clone(&woken));
+            queues.by_key.insert((key.clone(), position), Arc::clone(&woken));
         }
         Waiter { waiters: self, keys, position, woken }
     }
@@ -48,8 +50,10 @@ impl Waiters {
     pub fn wake(&self, keys: &[(Bytes, u64)]) {
         let mut queues = self.0.lock();
         for (key, count) in keys {
-            let Some(queue) = queues.by_key.get_mut(key) else { continue };
-            for (_, (_, woken)) in (0..*count).zip(std::iter::from_fn(|| queue.pop_first())) {
+            if queues.by_key.is_empty() {
+                return;
+            }
+            for (_, woken) in queues.by_key.extract_if(waiters_of(key), |_, _| true).take(*count as usize) {
                 woken.notify_one();
             }
         }
@@ -61,14 +65,21 @@ impl Waiters {
         if queues.by_key.is_empty() {
             return Vec::new();
         }
-        let awaited = keys.filter_map(|key| queues.by_key.get_key_value(key));
-        awaited.map(|(key, queue)| (key.clone(), queue.len() as u64)).collect()
+        let with_count = |key: Bytes| {
+            let count = queues.by_key.range(waiters_of(&key)).count() as u64;
+            (count > 0).then_some((key, count))
+        };
+        keys.map(Bytes::copy_from_slice).filter_map(with_count).collect()
     }
 
     /// Whether a command waits for a key.
-    pub fn is_awaited(&self, key: &[u8]) -> bool {
-        self.0.lock().by_key.get(key).is_some_and(|queue| !queue.is_empty())
+    pub fn is_awaited(&self, key: &Bytes) -> bool {
+        self.0.lock().by_key.range(waiters_of(key)).next().is_some()
     }
+}
+
+fn waiters_of(key: &Bytes) -> RangeInclusive<(Bytes, Position)> {
+    (key.clone(), (0, 0))..=(key.clone(), (u64::MAX, u64::MAX))
 }
 
 impl Waiter<'_> {
@@ -82,11 +93,7 @@ impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let mut queues = self.waiters.0.lock();
         for key in self.keys {
-            let Some(queue) = queues.by_key.get_mut(key) else { continue };
-            queue.remove(&self.position);
-            if queue.is_empty() {
-                queues.by_key.remove(key);
-            }
+            queues.by_key.remove(&(key.clone(), self.position));
         }
     }
 }
@@ -106,5 +113,19 @@ mod tests {
         assert_eq!(all.each_ref().map(|waiter| waiter.woken().now_or_never().is_some()), [false, true, true]);
         drop(all);
         assert!(waiters.0.lock().by_key.is_empty());
+    }
+
+    #[test]
+    fn a_later_waiter_does_not_keep_the_request_of_an_earlier_one() {
+        let waiters = Waiters::default();
+        let request = Bytes::from(vec![b'a'; 1000]);
+        let first_keys = [request.slice(..1)];
+        let first = waiters.register(&first_keys, 1);
+        let second_keys = [Bytes::from("a")];
+        let _second = waiters.register(&second_keys, 2);
+        assert_eq!(waiters.awaited([&b"a"[..], b"b"].into_iter()), [("a".into(), 2)]);
+        drop(first);
+        drop(first_keys);
+        assert!(request.is_unique());
     }
 }

@@ -29,7 +29,7 @@ use super::reads::while_owned;
 use super::single_key::SingleKey;
 use super::{LocalError, PendingResult, write_result};
 use crate::admission::Permit;
-use crate::memory::{Purpose, UserId};
+use crate::memory::{Holder, PartialResults, Purpose, UserId};
 use crate::raft::proposals::CommandServices;
 use crate::raft::{Group, ReadOutcome};
 use crate::router::Router;
@@ -42,6 +42,8 @@ const MAX_READ_TIME: Duration = Duration::from_millis(100);
 const MAX_READ_TIME_WITHOUT_BLOCKING: Duration = Duration::from_millis(2);
 /// A blocking command pops nothing after a longer wait for a majority. Its client may have left meanwhile.
 const MAX_WAIT_BEFORE_POP: Duration = Duration::from_secs(1);
+/// The memory of a word of a blocking command without its text: among the waiters, and in each copy of the command.
+const AWAITED_WORD_BYTES: usize = 288;
 
 /// The result of a read on a thread that must not block.
 enum Read {
@@ -79,6 +81,10 @@ pub(super) fn begin(
     let permit = permit.clone();
     async move {
         let awaited_keys = awaited_keys(&request);
+        let _memory = match awaited_keys.is_empty() {
+            true => None,
+            false => Some(reserve_wait(&group, &request, permit.user().holder(Purpose::Waits(owned.table)))?),
+        };
         let waiters = group.applied().waiters();
         let waiter =
             (!awaited_keys.is_empty()).then(|| waiters.register(&awaited_keys, request.blocked_since_ms));
@@ -160,6 +166,13 @@ fn awaited_keys(request: &ExecuteRequest) -> Vec<Bytes> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Reserves the memory that a blocking command holds on the leader.
+fn reserve_wait(group: &Group, request: &ExecuteRequest, holder: Holder) -> Result<PartialResults, Failure> {
+    let words: usize = request.commands.iter().map(|line| line.words.len()).sum();
+    let mut memory = PartialResults::new(&group.pools.requests, holder);
+    memory.grow_to(request.encoded_len() + words * AWAITED_WORD_BYTES).map(|()| memory)
 }
 
 /// A command that is served may have been woken for an element that it did not take.
