@@ -11,12 +11,14 @@ use state_machine::partition::execution::MAX_SMALL_MEMORY_BYTES;
 pub use self::holder::{Holder, Purpose, UserId};
 pub use self::partial_results::PartialResults;
 pub use self::pool::{Pool, Reservation, ReserveError};
+pub use self::shared::{Account, Claim, SharedAllocation};
 pub use self::waiting_results::{SMALL_RESULT_BYTES, reserve_result};
 use crate::config::MemoryBudget;
 
 mod holder;
 mod partial_results;
 mod pool;
+mod shared;
 mod waiting_results;
 
 /// All pools. Clones share them.
@@ -26,7 +28,7 @@ pub struct Pools {
     pub requests: Arc<Pool>,
     /// Writes, from their admission to their result.
     pub pending_writes: Arc<Pool>,
-    /// Pages, counts and large values that are read on threads of their own.
+    /// Pages, counts, large values and the history, which are read on threads of their own.
     pub reads: Arc<Pool>,
     /// Other work on threads of its own, with little memory.
     pub evaluations: Arc<Pool>,

@@ -52,11 +52,9 @@ impl ConnectionMemory {
 
     /// Reserves memory even over the limit, for data that takes the place of other reserved data.
     pub fn reserve_anyway(&self, bytes: usize) -> MemoryReservation {
-        let (permit, all) = &mut *self.shared.lock();
-        *all += bytes;
-        permit.reserve_anyway(*all);
-        self.count_if_large(0, bytes);
-        MemoryReservation { connection: self.clone(), bytes, turn: None }
+        let mut reservation = self.empty_reservation();
+        reservation.grow_anyway(bytes);
+        reservation
     }
 
     /// About how many reservations the connection has.
@@ -107,6 +105,15 @@ impl MemoryReservation {
     /// Adds to the reservation.
     pub fn grow(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
         self.resize(self.bytes.saturating_add(bytes))
+    }
+
+    /// The same even over the limit, for data that takes the place of other reserved data.
+    pub fn grow_anyway(&mut self, bytes: usize) {
+        let (permit, all) = &mut *self.connection.shared.lock();
+        *all += bytes;
+        permit.reserve_anyway(*all);
+        self.connection.count_if_large(self.bytes, self.bytes + bytes);
+        self.bytes += bytes;
     }
 
     /// The reserved bytes.

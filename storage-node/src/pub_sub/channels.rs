@@ -18,6 +18,7 @@ use super::pattern_index::{self, PatternIndex, REFERENCE_CHANNEL_BYTES, TooManyP
 use super::remote_subscribers::RemoteSubscribers;
 use super::subscriber_reports::{SubscriberReports, SubscriptionName};
 use crate::admission::pattern_pacer::{PatternPacer, StepCount};
+use crate::memory::SharedAllocation;
 use crate::observability::metrics::Registry;
 use crate::security::access::{AccessControl, Caller};
 
@@ -58,8 +59,9 @@ type SubscribersByName = BTreeMap<Bytes, BTreeMap<u64, Arc<dyn Inbox>>>;
 pub trait Inbox: Send + Sync {
     /// The caller whose rights decide which channels it receives.
     fn caller(&self) -> Caller;
-    /// Queues a message. Returns false if the queue is full or the connection is closed.
-    fn push(&self, message: Message) -> bool;
+    /// Queues a message. Returns false if the queue is full or the connection is closed. Without an `allocation`,
+    /// each inbox counts the channel and the payload.
+    fn push(&self, message: Message, allocation: Option<&Arc<SharedAllocation>>) -> bool;
     /// Closes the connection. Returns false if it was closed before.
     fn disconnect(&self) -> bool;
 }
@@ -202,15 +204,16 @@ impl Channels {
     pub(super) fn deliver(&self, message: &PublishedMessage, steps: &mut StepCount) -> u64 {
         let Some(channel) = &message.channel else { return 0 };
         let mut receivers = 0;
-        let mut copy = None::<(Bytes, Bytes)>;
+        let mut copy = None;
         self.for_each_receiver(channel, steps, |kind, subscription, inbox| {
             // A queued message must not keep the whole buffer that it has arrived in.
-            let (channel, payload) = copy
-                .get_or_insert_with(|| {
-                    (Bytes::copy_from_slice(&channel.name), Bytes::copy_from_slice(&message.payload))
-                })
-                .clone();
-            if inbox.push(Message { kind, subscription: subscription.clone(), channel, payload }) {
+            let (channel, payload, allocation) = copy.get_or_insert_with(|| {
+                let allocation = SharedAllocation::new(channel.name.len() + message.payload.len());
+                (Bytes::copy_from_slice(&channel.name), Bytes::copy_from_slice(&message.payload), allocation)
+            });
+            let subscription = subscription.clone();
+            let message = Message { kind, subscription, channel: channel.clone(), payload: payload.clone() };
+            if inbox.push(message, allocation.as_ref()) {
                 receivers += 1;
             } else if inbox.disconnect() {
                 self.disconnected_as_slow.inc();
@@ -402,7 +405,7 @@ mod tests {
             Caller::Anonymous
         }
 
-        fn push(&self, message: Message) -> bool {
+        fn push(&self, message: Message, _: Option<&Arc<SharedAllocation>>) -> bool {
             let mut payloads = self.payloads.lock();
             let has_room = payloads.len() < 3 && !self.is_closed.load(Ordering::Relaxed);
             payloads.extend(has_room.then_some(message.payload));

@@ -206,15 +206,22 @@ impl Connection {
         let Self { session, output, stream, reservation, input, presence, .. } = self;
         input.reserve(READ_BUFFER_BYTES);
         // Not biased: a client that sends requests all the time must get its messages too.
-        tokio::select! {
+        let payload = tokio::select! {
             () = stop.cancelled() => return self.close().await,
             read = stream.read_buf(input) => return if read? == 0 { Err(Disconnect::Closed) } else { Ok(()) },
-            () = session.next_messages(output) => {}
-        }
+            payload = session.next_messages(output) => payload,
+        };
         // Input is read while sending. Otherwise a client that sends many requests before it reads
         // would deadlock.
         let client = ReplyTarget { stream, reservation, input, held_bytes: held, presence };
-        let sent = ReplyWriter::new(output, client).flush(0).await;
+        let mut out = ReplyWriter::new(output, client);
+        let sent = match payload {
+            Some(payload) => out.flush_with_bulk(&payload.bytes).await,
+            None => out.flush(0).await,
+        };
+        if output.capacity() > MAX_IDLE_BUFFER_BYTES {
+            *output = BytesMut::new();
+        }
         self.close_unless_ok(sent).await
     }
 

@@ -161,6 +161,18 @@ impl<'a> ReplyWriter<'a> {
         self.bytes.clear();
         Ok(())
     }
+
+    /// The same if they end with the length of a bulk string. Its text is not copied, and the caller counts it.
+    pub async fn flush_with_bulk(&mut self, text: &[u8]) -> Result<(), ConnectionError> {
+        self.flush(0).await?;
+        self.client.send(text, 0).await?;
+        Ok(self.client.send(b"\r\n", 0).await?)
+    }
+
+    /// Records that a command has changed the memory of the session. It counts from the next flush on.
+    pub fn replace_held_bytes(&mut self, before: usize, after: usize) {
+        self.client.held_bytes = (self.client.held_bytes + after).saturating_sub(before);
+    }
 }
 
 impl ReplyTarget<'_> {

@@ -176,8 +176,11 @@ impl Session {
             (Some(CommandEntry::Keys(command)), None) => return self.run_on_keys(command, words, out).await,
             (Some(CommandEntry::Connection(command)), None) => {
                 Box::pin(self.execute_batch(out)).await?;
+                let held = self.held_bytes();
                 let running = Box::pin(self.run_on_connection(command.name, command.handler, &words));
-                let Some(reply) = out.run_command(running).await? else { return Ok(()) };
+                let reply = out.run_command(running).await?;
+                out.replace_held_bytes(held, self.held_bytes());
+                let Some(reply) = reply else { return Ok(()) };
                 reply
             }
         };

@@ -13,6 +13,7 @@ use commands::reply::{Reply, Version};
 use futures::future::OptionFuture;
 pub use proto::v1::SubscriptionKind;
 use state_machine::access::AccessPolicy;
+use storage_node::memory::Claim;
 use storage_node::node::Node;
 use storage_node::pub_sub::{Message, MessageWatch, Subscriber, TooManyPatterns};
 use storage_node::security::access::{Action, Caller};
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 
 use self::notifications::gets_notifications;
 use self::notifier::Notifier;
-use self::queue::MessageQueue;
+use self::queue::{MessageQueue, Push, QueuedPush};
 use super::tracking;
 
 pub mod notifications;
@@ -29,11 +30,13 @@ pub mod queue;
 mod table_watch;
 
 /// The approximate memory of a subscription without its name, in the connection and in the node.
-const SUBSCRIPTION_BYTES: usize = 400;
+const SUBSCRIPTION_BYTES: usize = 640;
 /// The same for a pattern, which is also in an index.
-const PATTERN_SUBSCRIPTION_BYTES: usize = 2400;
+const PATTERN_SUBSCRIPTION_BYTES: usize = 2640;
 /// Messages are sent when they take this many bytes.
-const MESSAGE_BATCH_BYTES: usize = 64 << 10;
+const MESSAGE_BATCH_BYTES: usize = 32 << 10;
+/// A larger payload is not copied for each subscriber.
+const MAX_COPIED_PAYLOAD_BYTES: usize = 16 << 10;
 
 /// The subscriptions of a connection.
 #[derive(Default)]
@@ -51,6 +54,12 @@ struct ActiveSubscriptions {
     /// It delivers the messages of scripts and transactions.
     message_watch: Arc<MessageWatch>,
     policy: watch::Receiver<Arc<AccessPolicy>>,
+}
+
+/// The payload of the last encoded message. It must be sent next, followed by a line break.
+pub struct SharedPayload {
+    pub bytes: Bytes,
+    _claim: Option<Claim>,
 }
 
 /// The caller may no longer read a subscribed channel, or may have missed a message.
@@ -84,9 +93,9 @@ impl Subscriptions {
             .map(|kind| self.active.as_ref().map_or(0, |active| active.subscriber.names(kind).len()))
     }
 
-    /// The memory of the subscriptions. The queue reserves its own.
+    /// The memory of the subscriptions. The queue and the watches reserve their own.
     pub fn held_bytes(&self) -> usize {
-        self.held_bytes + self.notifier.as_deref().map_or(0, Notifier::held_bytes)
+        self.held_bytes
     }
 
     /// All subscriptions of one kind.
@@ -130,7 +139,7 @@ impl Subscriptions {
         caller: &Caller,
         version: Version,
         out: &mut BytesMut,
-    ) -> Result<(), SubscriptionLost> {
+    ) -> Result<Option<SharedPayload>, SubscriptionLost> {
         let Some(active) = &mut self.active else { return std::future::pending().await };
         let notified = OptionFuture::from(self.notifier.as_deref_mut().map(Notifier::wait));
         tokio::select! {
@@ -142,11 +151,18 @@ impl Subscriptions {
         }
         // The watch of a later subscriber may have queued messages from behind a gap.
         while out.len() < MESSAGE_BATCH_BYTES
-            && let Some(push) = active.queue.pop().filter(|_| !active.message_watch.has_ended())
+            && let Some(QueuedPush { push, claim }) =
+                active.queue.pop().filter(|_| !active.message_watch.has_ended())
         {
-            push.into_reply(version).write(version, out);
+            match push {
+                Push::Message(message) if message.payload.len() > MAX_COPIED_PAYLOAD_BYTES => {
+                    let bytes = write_without_payload(message, version, out);
+                    return Ok(Some(SharedPayload { bytes, _claim: claim }));
+                }
+                push => push.into_reply(version).write(version, out),
+            }
         }
-        Ok(())
+        Ok(None)
     }
 }
 
@@ -199,10 +215,22 @@ pub fn needs_read_right(kind: SubscriptionKind, name: &Bytes) -> bool {
     kind != SubscriptionKind::Pattern && !gets_notifications(kind, name) && name != tracking::CHANNEL
 }
 
+/// Encodes a message up to the start of its payload, and returns that.
+fn write_without_payload(message: Message, version: Version, out: &mut BytesMut) -> Bytes {
+    let payload = message.payload.clone();
+    let length = Reply::Encoded(format!("${}\r\n", payload.len()).into());
+    reply_with_payload(message, length).write(version, out);
+    payload
+}
+
 /// A message in the form that is sent.
-fn message_reply(message: Message) -> Reply {
+fn message_reply(mut message: Message) -> Reply {
+    let payload = Reply::Bulk(std::mem::take(&mut message.payload));
+    reply_with_payload(message, payload)
+}
+
+fn reply_with_payload(message: Message, payload: Reply) -> Reply {
     let channel = Reply::Bulk(message.channel);
-    let payload = Reply::Bulk(message.payload);
     Reply::Push(match message.kind {
         SubscriptionKind::Channel => vec![Reply::bulk("message"), channel, payload],
         SubscriptionKind::Pattern => {

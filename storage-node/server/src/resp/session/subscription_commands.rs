@@ -22,7 +22,9 @@ use crate::resp::errors::CommandError;
 use crate::resp::subscriptions::notifications::gets_notifications;
 use crate::resp::subscriptions::notifier::Notifier;
 use crate::resp::subscriptions::queue::MessageQueue;
-use crate::resp::subscriptions::{SubscriptionKind, Subscriptions, needs_read_right, subscription_bytes};
+use crate::resp::subscriptions::{
+    SharedPayload, SubscriptionKind, Subscriptions, needs_read_right, subscription_bytes,
+};
 use crate::resp::tracking::Tracking;
 
 /// The most subscriptions of a connection. Some libraries use one channel for each running job.
@@ -126,7 +128,7 @@ impl Session {
         }
         let notifier = match &mut self.subscriptions.notifier {
             Some(notifier) => notifier,
-            none => none.insert(Box::new(Notifier::new(self.server.clone(), table)?)),
+            none => none.insert(Box::new(Notifier::new(self.server.clone(), self.memory.clone(), table)?)),
         };
         if patterns.is_empty() {
             names.iter().for_each(|name| notifier.subscriptions.add_channel(Bytes::clone(name)));
@@ -224,12 +226,18 @@ impl Session {
 
     /// Waits for messages, keyspace notifications or invalidations, and encodes them. Cancel safe. The connection
     /// ends if it may have missed one, or if the caller has lost the right to a subscription, as in Redis.
-    pub async fn next_messages(&mut self, out: &mut BytesMut) {
+    pub async fn next_messages(&mut self, out: &mut BytesMut) -> Option<SharedPayload> {
         let caller = self.server.operations.caller();
         let invalidated = OptionFuture::from(self.tracking.as_deref().map(Tracking::wait));
         tokio::select! {
-            received = self.subscriptions.receive(caller, self.version, out) => self.closing |= received.is_err(),
-            Some(()) = invalidated => self.write_invalidations(out),
+            received = self.subscriptions.receive(caller, self.version, out) => {
+                self.closing |= received.is_err();
+                received.ok().flatten()
+            }
+            Some(()) = invalidated => {
+                self.write_invalidations(out);
+                None
+            }
         }
     }
 

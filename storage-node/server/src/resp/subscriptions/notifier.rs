@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::notifications::{Notifications, Scope, WatchedKeys};
 use super::table_watch::TableWatch;
 use super::{MESSAGE_BATCH_BYTES, message_reply};
+use crate::connection_memory::ConnectionMemory;
 use crate::resp::{RespServer, config, databases};
 
 /// The most tables with notifications for one connection.
@@ -27,6 +28,7 @@ pub struct Notifier {
     /// [`Self::update`] must follow a change.
     pub subscriptions: Notifications,
     server: RespServer,
+    memory: ConnectionMemory,
     /// The table of the connection's channels.
     own_table: Arc<str>,
     /// By table. The one that was served last is at the end.
@@ -36,13 +38,16 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    pub fn new(server: RespServer, own_table: Arc<str>) -> Result<Self, Failure> {
+    pub fn new(server: RespServer, memory: ConnectionMemory, own_table: Arc<str>) -> Result<Self, Failure> {
         let map = server.operations.member()?.router.watch_map();
-        Ok(Self { subscriptions: Notifications::default(), server, own_table, watches: Vec::new(), map })
-    }
-
-    pub fn held_bytes(&self) -> usize {
-        self.watches.iter().map(|(_, watch)| watch.held_bytes()).sum()
+        Ok(Self {
+            subscriptions: Notifications::default(),
+            server,
+            memory,
+            own_table,
+            watches: Vec::new(),
+            map,
+        })
     }
 
     /// Adapts the watches to the subscriptions.
@@ -53,7 +58,11 @@ impl Notifier {
             watch.update(wanted.remove(table).unwrap_or_default())?;
         }
         for (table, keys) in wanted {
-            let mut watch = TableWatch::new(self.server.operations.clone(), table.clone());
+            let mut watch = TableWatch::new(
+                self.server.operations.clone(),
+                self.memory.empty_reservation(),
+                table.clone(),
+            );
             watch.update(keys)?;
             self.watches.push((table, watch));
         }

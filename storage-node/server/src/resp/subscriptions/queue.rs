@@ -1,9 +1,11 @@
 //! The messages that wait for a subscriber. Publishers never wait for it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use commands::reply::{Reply, Version};
 use parking_lot::Mutex;
+use storage_node::memory::{Account, Claim, SharedAllocation};
 use storage_node::pub_sub::{Inbox, Message};
 use storage_node::security::access::Caller;
 use tokio::sync::Notify;
@@ -16,10 +18,16 @@ use crate::resp::tracking::Invalidation;
 /// A queue of this size accepts no further message, and its subscriber is disconnected. Redis has the same
 /// limit by default.
 const MAX_QUEUE_BYTES: usize = 32 << 20;
+/// The memory of a message without its text. The queue has up to twice the capacity that it needs.
+const SLOT_BYTES: usize = 2 * size_of::<QueuedPush>();
+/// An empty queue keeps room for this many messages.
+const MIN_CAPACITY: usize = 16;
 
 /// The published messages for one connection.
 pub struct MessageQueue {
     state: Mutex<QueueState>,
+    /// The queue reserves its own memory, because it grows while its connection is blocked.
+    memory: Arc<QueueMemory>,
     has_messages: Notify,
     /// Closes the connection, also while it is blocked in a write.
     kill: CancellationToken,
@@ -32,19 +40,28 @@ pub enum Push {
     Invalidation(Invalidation),
 }
 
+/// A message that has left the queue. A large one counts until its claim is dropped.
+pub struct QueuedPush {
+    pub push: Push,
+    pub claim: Option<Claim>,
+}
+
+struct QueueMemory(Mutex<MemoryReservation>);
+
 struct QueueState {
     caller: Caller,
-    messages: VecDeque<Push>,
-    /// The queue reserves its own memory, because it grows while its connection is blocked.
-    memory: MemoryReservation,
+    messages: VecDeque<QueuedPush>,
+    /// The size of the messages, also of those that count for other connections.
+    bytes: usize,
     /// Whether a message was rejected. No later one may be accepted.
     has_overflowed: bool,
 }
 
 impl MessageQueue {
     pub fn new(caller: Caller, memory: MemoryReservation, kill: CancellationToken) -> Self {
-        let state = QueueState { caller, messages: VecDeque::new(), memory, has_overflowed: false };
-        Self { state: Mutex::new(state), has_messages: Notify::new(), kill }
+        let state = QueueState { caller, messages: VecDeque::new(), bytes: 0, has_overflowed: false };
+        let memory = Arc::new(QueueMemory(Mutex::new(memory)));
+        Self { state: Mutex::new(state), memory, has_messages: Notify::new(), kill }
     }
 
     /// Changes the caller, and returns whether it is another one.
@@ -53,39 +70,27 @@ impl MessageQueue {
     }
 
     /// Returns false if the queue is full or the connection is closed.
-    pub fn add(&self, message: Push) -> bool {
-        let mut state = self.state.lock();
-        if state.has_overflowed || self.kill.is_cancelled() {
-            return false;
-        }
-        if state.memory.bytes() >= MAX_QUEUE_BYTES || state.memory.grow(held_bytes(&message)).is_err() {
-            state.has_overflowed = true;
-            return false;
-        }
-        state.messages.push_back(message);
-        self.has_messages.notify_one();
-        true
+    pub fn add(&self, push: Push) -> bool {
+        self.add_shared(push, None)
     }
 
     /// Takes the oldest message.
-    pub fn pop(&self) -> Option<Push> {
+    pub fn pop(&self) -> Option<QueuedPush> {
         let mut state = self.state.lock();
-        let Some(message) = state.messages.pop_front() else {
-            state.messages.shrink_to(16);
-            return None;
-        };
-        let bytes = state.memory.bytes().saturating_sub(held_bytes(&message));
-        // Releasing memory never fails.
-        let _ = state.memory.resize(bytes);
-        Some(message)
+        let queued = state.messages.pop_front()?;
+        state.bytes -= size_of::<Push>() + queued.push.bytes();
+        self.memory.release(queued.own_bytes());
+        let length = state.messages.len();
+        if state.messages.capacity() > MIN_CAPACITY.max(3 * length) {
+            state.messages.shrink_to(MIN_CAPACITY.max(2 * length));
+        }
+        Some(queued)
     }
 
-    /// Takes all messages.
-    pub fn take_all(&self) -> VecDeque<Push> {
-        let mut state = self.state.lock();
-        // Releasing memory never fails.
-        let _ = state.memory.resize(0);
-        std::mem::take(&mut state.messages)
+    /// Takes the messages that are queued now.
+    pub fn take_all(&self) -> Vec<Push> {
+        let count = self.state.lock().messages.len();
+        (0..count).map_while(|_| Some(self.pop()?.push)).collect()
     }
 
     /// Waits until there is a message. Cancel safe.
@@ -93,6 +98,30 @@ impl MessageQueue {
         while self.is_empty() {
             self.has_messages.notified().await;
         }
+    }
+
+    fn add_shared(&self, push: Push, allocation: Option<&Arc<SharedAllocation>>) -> bool {
+        let mut state = self.state.lock();
+        if state.has_overflowed || self.kill.is_cancelled() {
+            return false;
+        }
+        let queued = (state.bytes < MAX_QUEUE_BYTES).then(|| self.reserve(push, allocation)).flatten();
+        let Some(queued) = queued else {
+            state.has_overflowed = true;
+            return false;
+        };
+        state.bytes += size_of::<Push>() + queued.push.bytes();
+        state.messages.push_back(queued);
+        self.has_messages.notify_one();
+        true
+    }
+
+    fn reserve(&self, push: Push, allocation: Option<&Arc<SharedAllocation>>) -> Option<QueuedPush> {
+        let claim = match allocation {
+            Some(allocation) => Some(allocation.claim(self.memory.clone())?),
+            None => None,
+        };
+        Some(QueuedPush { push, claim }).filter(|queued| self.memory.reserve(queued.own_bytes()))
     }
 
     fn is_empty(&self) -> bool {
@@ -105,8 +134,8 @@ impl Inbox for MessageQueue {
         self.state.lock().caller.clone()
     }
 
-    fn push(&self, message: Message) -> bool {
-        self.add(Push::Message(message))
+    fn push(&self, message: Message, allocation: Option<&Arc<SharedAllocation>>) -> bool {
+        self.add_shared(Push::Message(message), allocation)
     }
 
     fn disconnect(&self) -> bool {
@@ -118,6 +147,30 @@ impl Inbox for MessageQueue {
     }
 }
 
+impl Account for QueueMemory {
+    fn reserve(&self, bytes: usize) -> bool {
+        self.0.lock().grow(bytes).is_ok()
+    }
+
+    fn take_over(&self, bytes: usize) {
+        self.0.lock().grow_anyway(bytes);
+    }
+
+    fn release(&self, bytes: usize) {
+        let mut memory = self.0.lock();
+        let rest = memory.bytes() - bytes;
+        // Releasing memory never fails.
+        let _ = memory.resize(rest);
+    }
+}
+
+impl QueuedPush {
+    /// The memory without that of the claim.
+    fn own_bytes(&self) -> usize {
+        SLOT_BYTES + if self.claim.is_some() { 0 } else { self.push.bytes() }
+    }
+}
+
 impl Push {
     pub fn into_reply(self, version: Version) -> Reply {
         match self {
@@ -125,50 +178,68 @@ impl Push {
             Self::Invalidation(invalidation) => invalidation.into_reply(version),
         }
     }
-}
 
-fn held_bytes(push: &Push) -> usize {
-    size_of::<Push>()
-        + match push {
-            Push::Message(message) => message.channel.len() + message.payload.len(),
-            Push::Invalidation(Invalidation::Key(key)) => key.len(),
-            Push::Invalidation(Invalidation::All) => 0,
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Message(message) => message.channel.len() + message.payload.len(),
+            Self::Invalidation(Invalidation::Key(key)) => key.len(),
+            Self::Invalidation(Invalidation::All) => 0,
         }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
     use proto::v1::SubscriptionKind;
     use storage_node::observability::Protocol;
 
     use super::*;
     use crate::connection_memory::ConnectionMemory;
-    use crate::connections::{ClientConnection, Connections};
+    use crate::connections::{ALLOWANCE_BYTES, ClientConnection, Connections};
 
-    fn queue(max_bytes: usize) -> (MessageQueue, Arc<Connections>) {
-        let connections = Connections::new(1, max_bytes);
+    const MIB: usize = 1 << 20;
+
+    fn queue(connections: &Arc<Connections>) -> MessageQueue {
         let permit = connections.admit(ClientConnection::local(Protocol::Redis)).unwrap();
         let memory = ConnectionMemory::new(permit).empty_reservation();
-        (MessageQueue::new(Caller::Anonymous, memory, CancellationToken::new()), connections)
+        MessageQueue::new(Caller::Anonymous, memory, CancellationToken::new())
+    }
+
+    /// Returns the number of queues that have accepted a large message.
+    fn publish(queues: &[MessageQueue]) -> usize {
+        let subscription = Bytes::new();
+        let channel = Bytes::new();
+        let payload = Bytes::from(vec![0; MIB]);
+        let message = Message { kind: SubscriptionKind::Channel, subscription, channel, payload };
+        let allocation = SharedAllocation::new(MIB);
+        queues.iter().filter(|queue| queue.push(message.clone(), allocation.as_ref())).count()
     }
 
     #[test]
     fn a_queue_ends_at_its_own_limit_or_at_that_of_all_connections() {
-        let subscription = Bytes::new();
-        let channel = Bytes::new();
-        let payload = Bytes::from(vec![0; 1 << 20]);
-        let message = Message { kind: SubscriptionKind::Channel, subscription, channel, payload };
         // One user gets three quarters of the pool.
         for (max_bytes, expected) in [(1 << 30, 32), (4 << 20, 3)] {
-            let (queue, connections) = queue(max_bytes);
-            assert_eq!((0..100).filter(|_| queue.push(message.clone())).count(), expected);
+            let connections = Connections::new(1, max_bytes);
+            let queues = [queue(&connections)];
+            assert_eq!((0..100).map(|_| publish(&queues)).sum::<usize>(), expected);
             assert!(connections.reserved_bytes() > (expected - 1) << 20);
-            assert_eq!(std::iter::from_fn(|| queue.pop()).count(), expected);
+            assert_eq!(queues[0].take_all().len(), expected);
             assert_eq!(connections.reserved_bytes(), 0);
-            assert!(!queue.push(message.clone()), "a message after a gap is rejected");
+            assert_eq!(publish(&queues), 0, "a message after a gap is rejected");
         }
+    }
+
+    #[test]
+    fn a_message_counts_once_until_its_last_subscriber_has_taken_it() {
+        let connections = Connections::new(100, 4 * MIB);
+        let queues: Vec<_> = (0..10).map(|_| queue(&connections)).collect();
+        assert_eq!(publish(&queues), 10);
+        for number in [0, 9, 4, 8, 1, 2, 7, 6, 5, 3] {
+            let reserved = connections.reserved_bytes();
+            assert!((MIB - ALLOWANCE_BYTES..MIB).contains(&reserved), "{reserved}");
+            assert!(queues[number].pop().is_some());
+        }
+        assert_eq!(connections.reserved_bytes(), 0);
     }
 }

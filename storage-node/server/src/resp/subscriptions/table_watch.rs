@@ -6,12 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use placement::empty_key::redis_key;
+use proto::failure;
 use proto::v1::event::Kind;
 use proto::v1::{BeginWatch, Event, Failure};
 use storage_node::watch::Watch;
 
 use super::notifications::{Notification, WatchedKeys};
 use crate::Operations;
+use crate::connection_memory::MemoryReservation;
 
 const WATCH_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a failed watch is resumed.
@@ -19,6 +21,8 @@ const WATCH_RESTART_DELAY: Duration = Duration::from_millis(100);
 
 pub struct TableWatch {
     operations: Operations,
+    /// It grows while the connection waits, and stays while that is blocked.
+    memory: MemoryReservation,
     table: String,
     state: State,
     /// The resume token of the last response.
@@ -39,9 +43,10 @@ enum State {
 
 impl TableWatch {
     /// A watch that starts with [`Self::start`] or [`Self::receive`].
-    pub fn new(operations: Operations, table: String) -> Self {
+    pub fn new(operations: Operations, memory: MemoryReservation, table: String) -> Self {
         Self {
             operations,
+            memory,
             table,
             state: State::Stopped(Duration::ZERO),
             token: Bytes::new(),
@@ -49,12 +54,6 @@ impl TableWatch {
             next_id: 0,
             changes: VecDeque::new(),
         }
-    }
-
-    /// The approximate memory of the watch.
-    pub fn held_bytes(&self) -> usize {
-        let watch = if let State::Running(watch) = &self.state { watch.held_bytes() } else { 0 };
-        watch + self.changes.len() * size_of::<Event>()
     }
 
     /// Adapts the interests.
@@ -77,7 +76,7 @@ impl TableWatch {
             }
             self.interests.insert(keys, self.next_id);
         }
-        Ok(())
+        self.reserve()
     }
 
     /// Starts or resumes the watch, unless it runs. Cancel safe.
@@ -96,10 +95,13 @@ impl TableWatch {
     /// Waits until there is a notification. After an error, some may be lost. Cancel safe.
     pub async fn receive(&mut self) -> Result<(), Failure> {
         while self.changes.is_empty() {
+            self.changes = VecDeque::new();
+            self.reserve()?;
             match self.read_response().await {
                 Err(failure) if failure.is_transient() => self.state = State::Stopped(WATCH_RESTART_DELAY),
                 result => result?,
             }
+            self.reserve()?;
         }
         Ok(())
     }
@@ -118,12 +120,22 @@ impl TableWatch {
         Some(Notification { key: change.key.clone(), event: change.event.split_to(end + 1).slice(..end) })
     }
 
+    /// Reserves the memory of the watch and of the notifications.
+    fn reserve(&mut self) -> Result<(), Failure> {
+        let watch = if let State::Running(watch) = &self.state { watch.held_bytes() } else { 0 };
+        let texts: usize = self.changes.iter().map(|change| change.key.len() + change.event.len()).sum();
+        let changes = texts + self.changes.capacity() * size_of::<Notification>();
+        self.memory.resize(watch + changes).map_err(|_| failure::memory_limit_reached())
+    }
+
+    /// The first response of a watch reads no partition yet, so its memory is reserved in time.
     async fn read_response(&mut self) -> Result<(), Failure> {
         self.start().await?;
         if let State::Running(watch) = &mut self.state {
             let response = watch.next().await?;
             self.token = response.token;
             self.changes = response.events.into_iter().filter_map(change_of).collect();
+            self.changes.shrink_to_fit();
         }
         Ok(())
     }
@@ -153,5 +165,7 @@ fn change_of(event: Event) -> Option<Notification> {
         Kind::Clear | Kind::Item => return None,
     };
     let events = event.redis_events.map_or(implied.into(), Bytes::from);
-    (!events.is_empty()).then(|| Notification { key: redis_key(event.key), event: events })
+    // A copy, because a key from another node keeps its whole response.
+    let key = redis_key(Bytes::copy_from_slice(&event.key));
+    (!events.is_empty()).then(|| Notification { key, event: events })
 }
