@@ -383,6 +383,8 @@ impl Connection {
 
 #[cfg(test)]
 mod metering_tests;
+#[cfg(test)]
+mod session_tests;
 
 #[cfg(test)]
 mod tests {
