@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use proto::v1::interest::Which;
-use proto::v1::{BeginWatch, CommandRequest, Failure, Interest, KeyRange, PutRequest, Reason};
+use proto::v1::{
+    AlterTableRequest, BeginWatch, CommandRequest, Failure, Interest, KeyRange, PutRequest, Reason,
+};
 use state_machine::access::{Caller, Login};
 use state_machine::watch::interest::MAX_MATCH_STEPS;
 use storage_node::node::Node;
@@ -144,6 +146,31 @@ async fn the_initial_items_have_the_limits_of_a_read_snapshot() {
     assert_eq!(snapshots.count(), 1);
     snapshots.release_expired(clock::now() + MAX_SNAPSHOT_TTL);
     assert_eq!(unread[0].next().await.unwrap_err().reason(), Reason::Interrupted);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_initial_items_continue_after_a_split_of_a_partition_that_waits() {
+    let folder = TempDir::new().unwrap();
+    let (node, operations) = start(&folder).await;
+    // The first tag is in the first partition. A split separates the others.
+    for key in ["{b}1", "{b}2", "{d}1", "{a}1"] {
+        put(&operations, key.to_owned(), 300 << 10).await;
+    }
+    let request = BeginWatch { with_items: true, interests: vec![Interest::default()], ..Default::default() };
+    let mut watch = begin(&operations, request).await.unwrap();
+    assert_eq!(next_keys(&mut watch).await, ["{b}1"]);
+    let split = AlterTableRequest { name: TABLE.to_owned(), partitions: Some(4), ..Default::default() };
+    operations.admin(&operations.context(TIMEOUT), split).await.unwrap();
+    let router = Arc::clone(&operations.member().unwrap().router);
+    let table = router.find_table(TABLE).unwrap().id;
+    let mut map = router.watch_map();
+    let is_split = map.wait_for(|map| map.map().partitions_of(table).len() == 4);
+    tokio::time::timeout(TIMEOUT, is_split).await.unwrap().unwrap();
+    for key in ["{b}2", "{d}1", "{a}1"] {
+        assert_eq!(next_keys(&mut watch).await, [key]);
+    }
+    while !watch.next().await.unwrap().items_sent {}
     node.stop().await;
 }
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use placement::{Partition, PartitionId, Role, Table};
+use placement::{BucketRange, Partition, PartitionId, Role, Table};
 use proto::failure;
 use proto::v1::Failure;
 use state_machine::partition::history::configured_retention;
 use state_machine::watch::resume_token;
 
-use super::{PartitionState, RETRY_DELAY, Source, Watch, restart_needed};
+use super::{PartitionState, PendingItems, RETRY_DELAY, Source, Watch, restart_needed};
 use crate::memory::UserId;
 use crate::raft::Group;
 use crate::raft::health::Health;
@@ -115,9 +115,15 @@ impl Watch {
         if partitions.len() == self.partitions.len() && partitions.iter().all(same) {
             return Ok(());
         }
-        if !self.pending_items.is_empty() {
-            return Err(restart_needed());
+        let mut pending_items = BTreeMap::new();
+        for partition in &partitions {
+            let pending = match same(partition) {
+                true => self.pending_items.get(&partition.id).copied(),
+                false => self.pending_items_of(partition.buckets)?,
+            };
+            pending_items.extend(pending.map(|pending| (partition.id, pending)));
         }
+        self.pending_items = pending_items;
         let mut after = vec![0; usize::from(table.buckets.get())];
         for position in self.partitions.values().flat_map(|state| state.source.positions()) {
             let revisions =
@@ -139,6 +145,19 @@ impl Watch {
         }
         self.partitions = updated;
         Ok(())
+    }
+
+    /// The items that a partition must send after a split or merge. Fails if only some of them were sent.
+    fn pending_items_of(&self, buckets: BucketRange) -> Result<Option<PendingItems>, Failure> {
+        let earlier =
+            self.partitions.iter().filter(|(_, state)| state.partition.buckets.overlap(buckets) > 0);
+        let earlier: Vec<_> = earlier.map(|(id, _)| self.pending_items.get(id)).collect();
+        let has_sent_all = earlier.iter().all(Option::is_none);
+        let has_sent_none = earlier.iter().all(|pending| pending.is_some_and(|pending| !pending.started));
+        if !has_sent_all && !has_sent_none {
+            return Err(restart_needed());
+        }
+        Ok(earlier.into_iter().flatten().max_by_key(|pending| pending.min_revision).copied())
     }
 
     /// Does what an idle watch waits for. Otherwise a partition that always has events would starve the others.
