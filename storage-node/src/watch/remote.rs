@@ -193,8 +193,10 @@ pub fn serve(
     let responses = stream::unfold(Some((watch, signal, first_wait)), move |state| async move {
         let (mut watch, signal, wait) = state?;
         loop {
-            // This also sends the last response. A stream that waits for its window is not polled, so it must not
-            // be waiting for memory then.
+            // This sends the last response. A stream that waits for its window is not polled, so it must not be
+            // waiting for memory then.
+            tokio::task::yield_now().await;
+            // The server polls the stream again at once after a response. Only this lets other tasks run.
             tokio::task::yield_now().await;
             match watch.read_batch().await {
                 Ok(batch) if !batch.events.is_empty() || batch.items_given => {
