@@ -27,7 +27,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 
-use super::pipeline::{CountedMessage, Pipeline, value_count};
+use super::pipeline::{CountedMessage, Pipeline, running_bytes, value_count};
 use super::requests::{Requests, decode};
 use super::{MAX_MESSAGE_BYTES, PREFIX_BYTES, no_memory, status};
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
@@ -169,8 +169,10 @@ impl KvCall {
             result.boxed().right_future().right_future()
         };
         let requests = requests.map(|next| {
-            let (message, memory) = next?;
-            Ok(CountedMessage { value: decode(message)?, memory: Some(memory) })
+            let (message, mut memory) = next?;
+            let request = decode(message)?;
+            memory.grow(running_bytes(&request)).map_err(no_memory)?;
+            Ok(CountedMessage { value: request, memory: Some(memory) })
         });
         // Operations that were already received still get a response.
         let requests = requests.take_until(async move {

@@ -29,6 +29,8 @@ use crate::connection_memory::MemoryReservation;
 const MAX_IN_FLIGHT: usize = 1024;
 /// The stream is not read while its running requests take this much memory.
 const MAX_REQUEST_BYTES: usize = 8 << 20;
+/// The futures of an operation, and its place in the queues.
+const RUNNING_OPERATION_BYTES: usize = 3 << 10;
 /// The number of operations that an idle stream keeps room for.
 const IDLE_CAPACITY: usize = 8;
 /// The target size of a response message.
@@ -353,6 +355,13 @@ fn may_be_repeated(result: &OperationResult) -> bool {
         Some(ResultKind::Batch(batch)) => batch.results.iter().any(may_be_repeated),
         _ => false,
     }
+}
+
+/// The memory of the operations of a request while they run, in addition to the decoded request. They keep it for as
+/// long as the client reads nothing. Reads of values do not count, because only a few of them run at a time.
+pub fn running_bytes(request: &StreamRequest) -> usize {
+    let kinds = request.operations.iter().filter_map(|operation| operation.operation.as_ref());
+    kinds.filter(|kind| value_count(kind) == 0).take(MAX_IN_FLIGHT).count() * RUNNING_OPERATION_BYTES
 }
 
 /// The number of values that the result of an operation counts as.
