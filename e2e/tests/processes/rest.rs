@@ -334,6 +334,10 @@ async fn administration(one: &HttpApi, two: &HttpApi) -> anyhow::Result<()> {
     ensure!(partitions.len() == 4, "{stats}");
     let altered = two.send("PATCH", "/api/v1/tables/orders", r#"{"ttl": 0}"#, &[]).await?.json(200)?;
     same(&altered, "ttl", Value::Null)?;
+    two.send("PATCH", "/api/v1/tables/orders", r#"{"history": {"before": true}}"#, &[]).await?.json(200)?;
+    let longer = r#"{"history": {"seconds": 900}}"#;
+    let altered = two.send("PATCH", "/api/v1/tables/orders", longer, &[]).await?.json(200)?;
+    same(member(&altered, "history")?, "before", Value::Bool(true))?;
     let listed = two.get("/api/v1/tables").await?.with_status(200)?.text();
     ensure!(listed.contains("orders") && listed.contains("default"), "{listed}");
     two.bare("DELETE", "/api/v1/tables/orders", &[]).await?.with_status(204)?;

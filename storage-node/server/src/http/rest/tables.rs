@@ -4,8 +4,8 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse as _;
 use proto::v1::{
-    AlterTableRequest, CreateTableRequest, DropTableRequest, KeyCounting, ListTablesRequest, TableOptions,
-    Transactions,
+    AlterTableRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings,
+    KeyCounting, ListTablesRequest, TableOptions, Transactions,
 };
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -185,7 +185,10 @@ async fn create(api: Api, request: Request) -> ApiResult {
         max_partitions: given.max_partitions.unwrap_or(0),
         options: Some(TableOptions {
             default_ttl_ms: given.ttl.map(values::ttl_ms).transpose()?,
-            history: given.history.map(HistoryInput::settings).transpose()?,
+            history: given
+                .history
+                .map(|history| history.applied_to(HistorySettings::default()))
+                .transpose()?,
             values: given.constraint.map(ConstraintInput::settings),
             touch_on_read_ms: given.touch_on_read.map(values::ttl_ms).transpose()?,
             max_bytes: given.max_bytes,
@@ -231,7 +234,10 @@ async fn alter(api: Api, request: Request) -> ApiResult {
     let given: TableChangeInput = values::read_json(&body)?;
     let ttl_ms = |ttl: f64| if ttl == 0.0 { Ok(0) } else { values::ttl_ms(ttl) };
     let default_ttl_ms = given.ttl.map(ttl_ms).transpose()?;
-    let history = given.history.map(HistoryInput::settings).transpose()?;
+    let history = match given.history {
+        Some(history) => Some(history.applied_to(present_history(&api, &name).await?)?),
+        None => None,
+    };
     let touch_on_read_ms = given.touch_on_read.map(ttl_ms).transpose()?;
     let request = AlterTableRequest {
         name,
@@ -251,6 +257,12 @@ async fn alter(api: Api, request: Request) -> ApiResult {
     };
     let altered = api.admin(request).await?;
     json(StatusCode::OK, &TableView::from(altered.table.unwrap_or_default()))
+}
+
+async fn present_history(api: &Api, name: &str) -> Result<HistorySettings, Problem> {
+    let request = DescribeTableRequest { name: name.to_owned(), ..DescribeTableRequest::default() };
+    let table = api.admin(request).await?.table.unwrap_or_default();
+    Ok(TableOptions::of(&table).history.unwrap_or_default())
 }
 
 /// Drop a table with all its items

@@ -3,9 +3,7 @@
 use proto::v1::HistorySettings;
 use proto::v1::history_settings::Keep;
 use serde::Deserialize;
-use state_machine::partition::history::DEFAULT_RETENTION;
 use utoipa::ToSchema;
-use views::seconds;
 
 use crate::http::rest::problem::Problem;
 use crate::http::rest::values::ttl_ms;
@@ -13,7 +11,7 @@ use crate::http::rest::values::ttl_ms;
 /// The maximum retention: 30 days.
 const MAX_RETENTION_SECONDS: f64 = 2_592_000.0;
 
-/// A new retention of the history of changes. An empty object restores the default.
+/// The history of changes. Members that are left out get their default in a new table, and otherwise stay.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewHistory)]
@@ -32,12 +30,10 @@ pub struct HistoryInput {
 }
 
 impl HistoryInput {
-    /// Converts to the settings of the `Admin` service.
-    pub fn settings(self) -> Result<HistorySettings, Problem> {
-        let before = self.before.unwrap_or(false);
-        let backup = self.backup.unwrap_or(false);
+    /// Applies the members that are given to the present settings of a table.
+    pub fn applied_to(self, present: HistorySettings) -> Result<HistorySettings, Problem> {
         let (keep, keep_ms, keep_bytes) = match (self.seconds, self.bytes) {
-            (None, None) => (Keep::Default, 0, 0),
+            (None, None) => (present.keep(), present.keep_ms, present.keep_bytes),
             (Some(0.0), None) => (Keep::Off, 0, 0),
             (Some(0.0), Some(_)) => {
                 return Err(Problem::invalid(
@@ -48,11 +44,35 @@ impl HistoryInput {
                 return Err(Problem::invalid("the history can be kept for at most 30 days"));
             }
             (time, bytes) => {
-                let default = seconds(u64::try_from(DEFAULT_RETENTION.time.as_millis()).unwrap_or(u64::MAX));
-                let keep_ms = ttl_ms(time.unwrap_or(default))?;
-                (Keep::Bounded, keep_ms, bytes.unwrap_or(DEFAULT_RETENTION.bytes))
+                let default = (HistorySettings::DEFAULT_KEEP_MS, HistorySettings::DEFAULT_KEEP_BYTES);
+                let (present_ms, present_bytes) = present.limits().unwrap_or(default);
+                (Keep::Bounded, time.map_or(Ok(present_ms), ttl_ms)?, bytes.unwrap_or(present_bytes))
             }
         };
+        let before = self.before.unwrap_or(present.before);
+        let backup = self.backup.unwrap_or(present.backup);
         Ok(HistorySettings { keep: keep.into(), keep_ms, keep_bytes, before, backup })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_that_are_left_out_stay() {
+        let keep = Keep::Bounded.into();
+        let present =
+            HistorySettings { keep, keep_ms: 5_000, keep_bytes: 2 << 20, before: true, backup: true };
+        for (patch, expected) in [
+            ("{}", present),
+            (r#"{"before": false}"#, HistorySettings { before: false, ..present }),
+            (r#"{"backup": false}"#, HistorySettings { backup: false, ..present }),
+            (r#"{"seconds": 7}"#, HistorySettings { keep_ms: 7_000, ..present }),
+            (r#"{"bytes": 1048576}"#, HistorySettings { keep_bytes: 1 << 20, ..present }),
+        ] {
+            let input: HistoryInput = serde_json::from_str(patch).unwrap();
+            assert_eq!(input.applied_to(present).unwrap(), expected, "{patch}");
+        }
     }
 }
