@@ -114,8 +114,8 @@ pub struct Group {
     expiring_from_ms: AtomicU64,
     /// The latest version of the table's settings that this replica has proposed.
     proposed_settings_version: AtomicU64,
-    /// A continuous backup has all changes up to this revision. 0 until this node saves some.
-    saved_revision: AtomicU64,
+    /// A continuous backup has all changes of these buckets up to this revision. None until this node saves some.
+    saved_revision: Mutex<Option<(placement::BucketRange, u64)>>,
     /// The number of reads that this replica has served.
     reads: AtomicU64,
     pub operations: BucketCounters,

@@ -106,7 +106,7 @@ impl Saver {
                 run.table == table.0 && run.first_bucket <= last && first <= run.last_bucket
             };
             let revision = saved.iter().filter(is_owned).map(|run| run.revision).min();
-            group.record_saved_revision(revision.unwrap_or_default());
+            group.record_saved_revision(buckets, revision.unwrap_or_default());
         }
     }
 }

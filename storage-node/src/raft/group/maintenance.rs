@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use placement::BucketRange;
 use proto::v1::{
     BuildIndex, Configure, EnableHistory, Reorder, TableSettings, TrimHistory, TrimSessions, command,
 };
@@ -202,9 +203,17 @@ impl Group {
         drop(self.propose(command::Command::TrimSessions(trim), None));
     }
 
-    /// Records that a continuous backup has all changes up to a revision.
-    pub fn record_saved_revision(&self, revision: u64) {
-        self.saved_revision.store(revision, Ordering::Release);
+    /// Records that a continuous backup has all changes of some buckets up to a revision.
+    pub fn record_saved_revision(&self, buckets: BucketRange, revision: u64) {
+        *self.saved_revision.lock() = Some((buckets, revision));
+    }
+
+    /// The revision up to which the changes of all buckets are saved. After a merge, that is not known until the
+    /// next increment: the revisions of the absorbed partition were independent.
+    fn saved_revision(&self) -> u64 {
+        let known = self.saved_revision.lock().zip(self.applied.descriptor());
+        let known = known.filter(|((saved, _), owned)| saved.contains(owned.buckets.last));
+        known.map_or(0, |((_, revision), _)| revision)
     }
 
     async fn trim_history(&self, max_unsaved_bytes: u64) -> Result<(), GroupError> {
@@ -214,7 +223,7 @@ impl Group {
         let now_ms = self.leader_clock_ms();
         let mut surplus = trim_revision(self.group, retention, &progress, now_ms, &*self.engine)?;
         if let Some(up_to) = surplus.filter(|_| has_continuous_backup(&settings)) {
-            let saved = self.saved_revision.load(Ordering::Acquire);
+            let saved = self.saved_revision();
             surplus = trim_saved(self.group, up_to, saved, max_unsaved_bytes, &progress, &*self.engine)?;
         }
         let Some(up_to) = surplus.filter(|up_to| progress.has_history_up_to(*up_to)) else { return Ok(()) };

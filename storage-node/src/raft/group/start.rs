@@ -196,7 +196,7 @@ impl Group {
             applied,
             expiring_from_ms: AtomicU64::new(u64::MAX),
             proposed_settings_version: AtomicU64::new(0),
-            saved_revision: AtomicU64::new(0),
+            saved_revision: Mutex::default(),
             reads: AtomicU64::new(0),
             operations: BucketCounters::default(),
             flushed,
