@@ -127,6 +127,8 @@ pub fn table_entry(
         restore: None,
         min_partitions: 0,
         max_partitions: 0,
+        identity: 0,
+        altered_ms: 0,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::v1::{BackupJob, TableRestore};
+use crate::v1::{BackupJob, TableEntry, TableRestore};
 
 /// The value of `to` for the newest saved state.
 pub const LATEST: &str = "latest";
@@ -12,6 +12,19 @@ const MAX_LISTED: usize = 20;
 /// Formats a time so that it can be restored.
 pub fn format_time(ms: u64) -> String {
     Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default().to_string()
+}
+
+impl TableEntry {
+    /// Whether both entries describe one table. The id alone does not tell: it is used again after the metadata
+    /// was set back.
+    pub fn is_same_table(&self, other: &Self) -> bool {
+        (self.table, self.identity) == (other.table, other.identity)
+    }
+
+    /// Whether a restore reads this table.
+    pub fn is_source_of(&self, restore: &TableRestore) -> bool {
+        (self.table, self.identity) == (restore.table, restore.identity)
+    }
 }
 
 /// Which time a table has reached, how many items it has, and what was left out.

@@ -237,10 +237,16 @@ impl Now {
             note(format_args!("the backup continues: `trilith backup list` shows {id} when it is complete"));
             return Ok(Exit::Failed);
         };
-        out.show(
-            || format!("{id} is complete: {}", show_bytes(ended.bytes)),
-            || views::JobView::from(ended.clone()),
-        )?;
+        let source = Some(BackupSource { backup: id.clone(), ..job.source.unwrap_or_default() });
+        let listed = admin.list_backups(ListBackupsRequest { source }).await;
+        let listed = listed.with_context(|| format!("{id} is complete, but cannot be described"))?;
+        let has_one_moment = listed.backups.iter().all(|backup| backup.has_one_moment);
+        let moments = if has_one_moment { "" } else { "; its partitions were saved at several moments" };
+        let mut view = json!(views::JobView::from(ended.clone()));
+        if let Some(members) = view.as_object_mut() {
+            members.insert("oneMoment".to_owned(), has_one_moment.into());
+        }
+        out.show(|| format!("{id} is complete: {}{moments}", show_bytes(ended.bytes)), || view)?;
         Ok(Exit::Done)
     }
 }

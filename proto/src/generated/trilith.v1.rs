@@ -3534,6 +3534,12 @@ pub struct TableRestore {
     /// Why later changes are missing, in words. Empty: none are known.
     #[prost(string, tag = "15")]
     pub left_out: ::prost::alloc::string::String,
+    /// The identity of the table in the backup.
+    #[prost(fixed64, tag = "16")]
+    pub identity: u64,
+    /// The increment with the definition of the table at the restored time. 0: the backup has it.
+    #[prost(uint64, tag = "17")]
+    pub definition_increment: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreProgress {
@@ -4491,6 +4497,12 @@ pub struct TableEntry {
     /// The keys that a transaction may use together.
     #[prost(enumeration = "Transactions", tag = "24")]
     pub transactions: i32,
+    /// A random number. If the metadata is set back, a new table can get the id of a lost one, but not its identity.
+    #[prost(fixed64, tag = "25")]
+    pub identity: u64,
+    /// When the table was last altered. 0: never.
+    #[prost(uint64, tag = "26")]
+    pub altered_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MapResponse {
@@ -8831,12 +8843,242 @@ pub mod admin_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A complete backup. It is written last.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupManifest {
+    /// The cluster and the id of the backup. Its store is empty.
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<BackupSource>,
+    /// The cluster version that was active. A cluster with a lower version cannot restore the backup.
+    #[prost(uint32, tag = "2")]
+    pub cluster_version: u32,
+    /// The time of the data. With several moments, the first one.
+    #[prost(uint64, tag = "3")]
+    pub moment_ms: u64,
+    #[prost(bool, tag = "4")]
+    pub has_one_moment: bool,
+    #[prost(message, repeated, tag = "5")]
+    pub tables: ::prost::alloc::vec::Vec<BackupTable>,
+    #[prost(message, optional, tag = "6")]
+    pub settings: ::core::option::Option<ClusterSettings>,
+    /// With the hashes of their credentials.
+    #[prost(message, optional, tag = "7")]
+    pub users: ::core::option::Option<Users>,
+    /// The setting `backup_name`.
+    #[prost(string, tag = "8")]
+    pub cluster_name: ::prost::alloc::string::String,
+    /// The revision of the metadata, and its timeline. Revisions of different timelines cannot be compared.
+    #[prost(uint64, tag = "9")]
+    pub meta_revision: u64,
+    #[prost(uint64, tag = "10")]
+    pub timeline: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupTable {
+    #[prost(message, optional, tag = "1")]
+    pub entry: ::core::option::Option<TableEntry>,
+    /// Sorted by bucket. Together they have each bucket of the table once.
+    #[prost(message, repeated, tag = "2")]
+    pub files: ::prost::alloc::vec::Vec<BackupFile>,
+    /// Only increments of this timeline can continue the files.
+    #[prost(uint64, tag = "3")]
+    pub timeline: u64,
+}
+/// A file with the items of a run of buckets. The value of a collection is the stored one. Its tree nodes follow it
+/// in ascending order, each as an Item with the same key, the content in `value` and the tree node number in `size`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupFile {
+    /// Relative to the folder of the cluster.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint32, tag = "3")]
+    pub table: u32,
+    #[prost(uint32, tag = "4")]
+    pub first_bucket: u32,
+    #[prost(uint32, tag = "5")]
+    pub last_bucket: u32,
+    /// The revision and the clock of the partition that owned the buckets.
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
+    #[prost(uint64, tag = "7")]
+    pub clock_ms: u64,
+    /// The id of the moment. Files with the same id are consistent with each other.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub moment: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "9")]
+    pub items: u64,
+    /// The SHA-256 hash of the footer, which has the hashes of all buckets.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub footer_sha256: ::prost::bytes::Bytes,
+    /// Writes were held at the moment, so all later ones have a later time.
+    #[prost(bool, tag = "11")]
+    pub writes_held: bool,
+}
+/// The end of such a file.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupFooter {
+    /// Without path, size and hash.
+    #[prost(message, optional, tag = "1")]
+    pub file: ::core::option::Option<BackupFile>,
+    /// In order. Buckets without items are included.
+    #[prost(message, repeated, tag = "2")]
+    pub buckets: ::prost::alloc::vec::Vec<BackupBucket>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupBucket {
+    #[prost(uint32, tag = "1")]
+    pub bucket: u32,
+    /// In the order of their items. Blocks of other buckets may lie between them.
+    #[prost(message, repeated, tag = "2")]
+    pub blocks: ::prost::alloc::vec::Vec<BackupBlock>,
+    /// A collection is one item.
+    #[prost(uint64, tag = "5")]
+    pub items: u64,
+    /// The SHA-256 hash of its items and tree nodes as they are encoded in blocks, before compression.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub sha256: ::prost::bytes::Bytes,
+    /// The number of tree nodes of its collections.
+    #[prost(uint64, tag = "7")]
+    pub tree_nodes: u64,
+}
+/// The position of a block in its file.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupBlock {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+/// An incremental backup: the changes of some tables since the previous one. Increments are numbered
+/// without gaps, from 1.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupIncrement {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The common time of the nodes when it was started. It never decreases.
+    #[prost(uint64, tag = "2")]
+    pub started_ms: u64,
+    /// How far the changes of each table are saved. Sorted by bucket, with each bucket once.
+    #[prost(message, repeated, tag = "3")]
+    pub saved: ::prost::alloc::vec::Vec<SavedHistory>,
+    /// Files with changes.
+    #[prost(message, repeated, tag = "4")]
+    pub files: ::prost::alloc::vec::Vec<BackupFile>,
+    /// All tables at its start. Those without continuous backup have only their id, identity and name.
+    #[prost(message, repeated, tag = "5")]
+    pub tables: ::prost::alloc::vec::Vec<TableEntry>,
+    #[prost(message, optional, tag = "6")]
+    pub settings: ::core::option::Option<ClusterSettings>,
+    #[prost(message, optional, tag = "7")]
+    pub users: ::core::option::Option<Users>,
+    #[prost(uint64, tag = "8")]
+    pub meta_revision: u64,
+    #[prost(message, optional, tag = "9")]
+    pub position: ::core::option::Option<TimelinePosition>,
+}
+/// The place of an increment in the history of the metadata, which records it before the increment is written. So
+/// an increment with another timeline or a higher sequence number shows that the cluster was set back.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimelinePosition {
+    /// Increases whenever the cluster was set back. Table ids and revisions are unique only within a timeline.
+    #[prost(uint64, tag = "1")]
+    pub timeline: u64,
+    /// Increases with each attempt to write an increment.
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+}
+/// How far the changes of a run of buckets are saved, in this increment and all before it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SavedHistory {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(uint32, tag = "2")]
+    pub first_bucket: u32,
+    #[prost(uint32, tag = "3")]
+    pub last_bucket: u32,
+    /// All changes after this revision are saved (the maximum: the partition does not record all yet) ...
+    #[prost(uint64, tag = "4")]
+    pub complete_after: u64,
+    /// ... and up to this one.
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+    /// The changes in the files of this increment begin after this revision.
+    #[prost(uint64, tag = "8")]
+    pub previous_revision: u64,
+    /// No change that is not saved has an earlier time, by the clock of its partition.
+    #[prost(uint64, tag = "6")]
+    pub clock_ms: u64,
+    /// No saved change has a later time. After a merge, revisions are not in the order of their times, so
+    /// saved changes can be later than `clock_ms`.
+    #[prost(uint64, tag = "9")]
+    pub read_ms: u64,
+    /// Backups from before this time do not fit: a recovery without a majority was noticed, or continuous backup
+    /// was off. 0: never.
+    #[prost(uint64, tag = "7")]
+    pub interrupted_ms: u64,
+}
+/// A change of a partition. In files, changes are the values of items. Those of a partition are in its first
+/// bucket, in the order in which they were made.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupChange {
+    #[prost(uint32, tag = "1")]
+    pub bucket: u32,
+    /// The clock of the partition.
+    #[prost(uint64, tag = "2")]
+    pub clock_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
+    /// With `put`: the tree nodes of the collection that were written or removed. The others stay, unless their number
+    /// is above the tree node count of the new item. Of the changes of a key at one time, only the last has them all.
+    #[prost(message, repeated, tag = "7")]
+    pub tree_nodes: ::prost::alloc::vec::Vec<BackupTreeNodeChange>,
+    #[prost(oneof = "backup_change::Change", tags = "3, 4, 5")]
+    pub change: ::core::option::Option<backup_change::Change>,
+}
+/// Nested message and enum types in `BackupChange`.
+pub mod backup_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// The new item.
+        #[prost(message, tag = "3")]
+        Put(super::Item),
+        /// The key of an item that was deleted or has expired.
+        #[prost(bytes, tag = "4")]
+        Removed(::prost::bytes::Bytes),
+        /// All items of the bucket were removed.
+        #[prost(bool, tag = "5")]
+        Cleared(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupTreeNodeChange {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Without it, the tree node is removed.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub content: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// A named moment of all tables with continuous backup: the end of an increment.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupMark {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub increment: u64,
+    /// The start of this increment. If the store loses the newest increment, another one can get its number.
+    #[prost(uint64, tag = "3")]
+    pub started_ms: u64,
+}
 /// An entry of the meta group's log.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MetaCommand {
     #[prost(
         oneof = "meta_command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 35, 36, 37, 38"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 35, 36, 37, 38, 39, 40"
     )]
     pub command: ::core::option::Option<meta_command::Command>,
 }
@@ -8903,6 +9145,10 @@ pub mod meta_command {
         /// Replaces the record of the scrub.
         #[prost(message, tag = "38")]
         RecordScrub(super::StoredScrub),
+        #[prost(message, tag = "39")]
+        AnnounceIncrement(super::TimelinePosition),
+        #[prost(message, tag = "40")]
+        SkipIds(super::SkipIds),
     }
 }
 /// Creates the cluster. A repeated command with the same id has no effect.
@@ -8964,6 +9210,9 @@ pub struct CreateTable {
     /// 0: the number of partitions at first.
     #[prost(uint32, tag = "23")]
     pub min_partitions: u32,
+    /// As in `TableEntry`.
+    #[prost(fixed64, tag = "24")]
+    pub identity: u64,
 }
 /// Starts a split: assigns the ids of the new partition and its replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9041,6 +9290,9 @@ pub struct EndJob {
     #[prost(string, tag = "3")]
     pub failure: ::prost::alloc::string::String,
 }
+/// Follows a recovery of the metadata. Surviving nodes may know ids and revisions that this state has lost.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SkipIds {}
 /// Creates a table whose partitions begin with data of a backup. Clients do not see it yet.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreTable {
@@ -9354,6 +9606,9 @@ pub struct StoredHead {
     /// Deletions up to this revision are no longer listed.
     #[prost(uint64, tag = "9")]
     pub pruned_revision: u64,
+    /// The last increment that was announced.
+    #[prost(message, optional, tag = "10")]
+    pub timeline_position: ::core::option::Option<TimelinePosition>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredSettings {
@@ -9535,218 +9790,6 @@ impl RejectionKind {
             _ => None,
         }
     }
-}
-/// A complete backup. It is written last.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BackupManifest {
-    /// The cluster and the id of the backup. Its store is empty.
-    #[prost(message, optional, tag = "1")]
-    pub source: ::core::option::Option<BackupSource>,
-    /// The cluster version that was active. A cluster with a lower version cannot restore the backup.
-    #[prost(uint32, tag = "2")]
-    pub cluster_version: u32,
-    /// The time of the data. With several moments, the first one.
-    #[prost(uint64, tag = "3")]
-    pub moment_ms: u64,
-    #[prost(bool, tag = "4")]
-    pub has_one_moment: bool,
-    #[prost(message, repeated, tag = "5")]
-    pub tables: ::prost::alloc::vec::Vec<BackupTable>,
-    #[prost(message, optional, tag = "6")]
-    pub settings: ::core::option::Option<ClusterSettings>,
-    /// With the hashes of their credentials.
-    #[prost(message, optional, tag = "7")]
-    pub users: ::core::option::Option<Users>,
-    /// The setting `backup_name`.
-    #[prost(string, tag = "8")]
-    pub cluster_name: ::prost::alloc::string::String,
-    /// The revision of the metadata.
-    #[prost(uint64, tag = "9")]
-    pub meta_revision: u64,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BackupTable {
-    #[prost(message, optional, tag = "1")]
-    pub entry: ::core::option::Option<TableEntry>,
-    /// Sorted by bucket. Together they have each bucket of the table once.
-    #[prost(message, repeated, tag = "2")]
-    pub files: ::prost::alloc::vec::Vec<BackupFile>,
-}
-/// A file with the items of a run of buckets. The value of a collection is the stored one. Its tree nodes follow it
-/// in ascending order, each as an Item with the same key, the content in `value` and the tree node number in `size`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupFile {
-    /// Relative to the folder of the cluster.
-    #[prost(string, tag = "1")]
-    pub path: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "2")]
-    pub bytes: u64,
-    #[prost(uint32, tag = "3")]
-    pub table: u32,
-    #[prost(uint32, tag = "4")]
-    pub first_bucket: u32,
-    #[prost(uint32, tag = "5")]
-    pub last_bucket: u32,
-    /// The revision and the clock of the partition that owned the buckets.
-    #[prost(uint64, tag = "6")]
-    pub revision: u64,
-    #[prost(uint64, tag = "7")]
-    pub clock_ms: u64,
-    /// The id of the moment. Files with the same id are consistent with each other.
-    #[prost(bytes = "bytes", tag = "8")]
-    pub moment: ::prost::bytes::Bytes,
-    #[prost(uint64, tag = "9")]
-    pub items: u64,
-    /// The SHA-256 hash of the footer, which has the hashes of all buckets.
-    #[prost(bytes = "bytes", tag = "10")]
-    pub footer_sha256: ::prost::bytes::Bytes,
-    /// Writes were held at the moment, so all later ones have a later time.
-    #[prost(bool, tag = "11")]
-    pub writes_held: bool,
-}
-/// The end of such a file.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BackupFooter {
-    /// Without path, size and hash.
-    #[prost(message, optional, tag = "1")]
-    pub file: ::core::option::Option<BackupFile>,
-    /// In order. Buckets without items are included.
-    #[prost(message, repeated, tag = "2")]
-    pub buckets: ::prost::alloc::vec::Vec<BackupBucket>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BackupBucket {
-    #[prost(uint32, tag = "1")]
-    pub bucket: u32,
-    /// In the order of their items. Blocks of other buckets may lie between them.
-    #[prost(message, repeated, tag = "2")]
-    pub blocks: ::prost::alloc::vec::Vec<BackupBlock>,
-    /// A collection is one item.
-    #[prost(uint64, tag = "5")]
-    pub items: u64,
-    /// The SHA-256 hash of its items and tree nodes as they are encoded in blocks, before compression.
-    #[prost(bytes = "bytes", tag = "6")]
-    pub sha256: ::prost::bytes::Bytes,
-    /// The number of tree nodes of its collections.
-    #[prost(uint64, tag = "7")]
-    pub tree_nodes: u64,
-}
-/// The position of a block in its file.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupBlock {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    #[prost(uint64, tag = "2")]
-    pub offset: u64,
-    #[prost(uint64, tag = "3")]
-    pub bytes: u64,
-}
-/// An incremental backup: the changes of some tables since the previous one. Increments are numbered
-/// without gaps, from 1.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BackupIncrement {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// The common time of the nodes when it was started. It never decreases.
-    #[prost(uint64, tag = "2")]
-    pub started_ms: u64,
-    /// How far the changes of each table are saved. Sorted by bucket, with each bucket once.
-    #[prost(message, repeated, tag = "3")]
-    pub saved: ::prost::alloc::vec::Vec<SavedHistory>,
-    /// Files with changes.
-    #[prost(message, repeated, tag = "4")]
-    pub files: ::prost::alloc::vec::Vec<BackupFile>,
-    /// All tables at its start. Those without continuous backup have only their id and name.
-    #[prost(message, repeated, tag = "5")]
-    pub tables: ::prost::alloc::vec::Vec<TableEntry>,
-    #[prost(message, optional, tag = "6")]
-    pub settings: ::core::option::Option<ClusterSettings>,
-    #[prost(message, optional, tag = "7")]
-    pub users: ::core::option::Option<Users>,
-    #[prost(uint64, tag = "8")]
-    pub meta_revision: u64,
-}
-/// How far the changes of a run of buckets are saved, in this increment and all before it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SavedHistory {
-    #[prost(uint32, tag = "1")]
-    pub table: u32,
-    #[prost(uint32, tag = "2")]
-    pub first_bucket: u32,
-    #[prost(uint32, tag = "3")]
-    pub last_bucket: u32,
-    /// All changes after this revision are saved (the maximum: the partition does not record all yet) ...
-    #[prost(uint64, tag = "4")]
-    pub complete_after: u64,
-    /// ... and up to this one.
-    #[prost(uint64, tag = "5")]
-    pub revision: u64,
-    /// The changes in the files of this increment begin after this revision.
-    #[prost(uint64, tag = "8")]
-    pub previous_revision: u64,
-    /// No change that is not saved has an earlier time, by the clock of its partition.
-    #[prost(uint64, tag = "6")]
-    pub clock_ms: u64,
-    /// No saved change has a later time. After a merge, revisions are not in the order of their times, so
-    /// saved changes can be later than `clock_ms`.
-    #[prost(uint64, tag = "9")]
-    pub read_ms: u64,
-    /// When a recovery without a majority was noticed. The partition uses revisions again, so backups from
-    /// before this time do not fit. 0: never.
-    #[prost(uint64, tag = "7")]
-    pub recovered_ms: u64,
-}
-/// A change of a partition. In files, changes are the values of items. Those of a partition are in its first
-/// bucket, in the order in which they were made.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BackupChange {
-    #[prost(uint32, tag = "1")]
-    pub bucket: u32,
-    /// The clock of the partition.
-    #[prost(uint64, tag = "2")]
-    pub clock_ms: u64,
-    #[prost(uint64, tag = "6")]
-    pub revision: u64,
-    /// With `put`: the tree nodes of the collection that were written or removed. The others stay, unless their number
-    /// is above the tree node count of the new item. Of the changes of a key at one time, only the last has them all.
-    #[prost(message, repeated, tag = "7")]
-    pub tree_nodes: ::prost::alloc::vec::Vec<BackupTreeNodeChange>,
-    #[prost(oneof = "backup_change::Change", tags = "3, 4, 5")]
-    pub change: ::core::option::Option<backup_change::Change>,
-}
-/// Nested message and enum types in `BackupChange`.
-pub mod backup_change {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Change {
-        /// The new item.
-        #[prost(message, tag = "3")]
-        Put(super::Item),
-        /// The key of an item that was deleted or has expired.
-        #[prost(bytes, tag = "4")]
-        Removed(::prost::bytes::Bytes),
-        /// All items of the bucket were removed.
-        #[prost(bool, tag = "5")]
-        Cleared(bool),
-    }
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupTreeNodeChange {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// Without it, the tree node is removed.
-    #[prost(bytes = "bytes", optional, tag = "2")]
-    pub content: ::core::option::Option<::prost::bytes::Bytes>,
-}
-/// A named moment of all tables with continuous backup: the end of an increment.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupMark {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "2")]
-    pub increment: u64,
-    /// The start of this increment. If the store loses the newest increment, another one can get its number.
-    #[prost(uint64, tag = "3")]
-    pub started_ms: u64,
 }
 /// The commands of one Raft entry. Commands that are queued for the same group are batched.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11353,6 +11396,7 @@ pub struct HoldWritesRequest {
     /// A random id of the moment.
     #[prost(bytes = "bytes", tag = "1")]
     pub moment: ::prost::bytes::Bytes,
+    /// 0: the hold for this moment ends now.
     #[prost(uint32, tag = "2")]
     pub hold_ms: u32,
 }
@@ -11448,6 +11492,9 @@ pub struct SaveChangesResponse {
     pub saved: ::prost::alloc::vec::Vec<SavedHistory>,
     #[prost(message, repeated, tag = "2")]
     pub files: ::prost::alloc::vec::Vec<BackupFile>,
+    /// The node has left changes for the next increment.
+    #[prost(bool, tag = "3")]
+    pub has_backlog: bool,
 }
 /// Compacts the next range of the called node's data, see `CompactNodeRequest`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use proto::v1::{BackupIncrement, BackupManifest, BackupTable};
+use proto::v1::{BackupIncrement, BackupManifest, BackupTable, TableEntry};
 
-use crate::increments::{FOLDER_SIZE, continues, increment_path, is_continuous, parse_path, runs};
+use crate::increments::{
+    FOLDER_SIZE, continues, entry_in, increment_path, is_continuous, parse_path, runs, timeline_of,
+};
 use crate::{BackupError, Catalog, damage, id};
 
 /// The cache is emptied at this size. The searches for most tables read the same increments.
@@ -51,6 +53,8 @@ pub(crate) enum ChainEnd {
     NotContinuous,
     /// The nodes could not save the next changes.
     Gap,
+    /// The cluster was set back, and the next increment begins another timeline.
+    SetBack,
     /// The store has damaged or lost the next changes.
     Damage(String),
 }
@@ -87,7 +91,7 @@ impl IncrementLog {
     /// The numbers of the increments since a backup.
     pub async fn since(&mut self, backup: &BackupManifest) -> Result<RangeInclusive<u64>, BackupError> {
         let is_needed = |increment: &BackupIncrement| {
-            is_later(increment, backup) || backup.tables.iter().any(|table| has_changes(increment, table))
+            is_after(increment, backup) || backup.tables.iter().any(|table| has_changes(increment, table))
         };
         let Boundary { before, after } = self.search(&is_needed).await?;
         let first = match after {
@@ -158,7 +162,7 @@ impl IncrementLog {
         let Some(entry) = table.entry.as_ref().filter(|entry| is_continuous(entry)) else {
             return Ok(Chain { first: None, last: None, end: ChainEnd::NotContinuous });
         };
-        let (mut last, mut end) = self.last_of(backup, table, entry.table).await?;
+        let (mut last, mut end) = self.last_of(backup, table, entry).await?;
         if let Some(number) = last.as_ref().filter(|last| is_enough(last)).map(|last| last.number) {
             let is_last =
                 |other: &BackupIncrement| other.number >= number || fits(other, table) && is_enough(other);
@@ -191,27 +195,26 @@ impl IncrementLog {
         &mut self,
         backup: &BackupManifest,
         table: &BackupTable,
-        id: u32,
+        entry: &TableEntry,
     ) -> Result<(Option<Arc<BackupIncrement>>, ChainEnd), BackupError> {
         // The first increments of a table may not fit yet, although later ones do.
         let has_ended = |increment: &BackupIncrement| {
             let is_pending = runs(increment, table).any(|(_, run)| run.complete_after == u64::MAX);
-            is_later(increment, backup) && !continues(increment, table) && !is_pending
+            is_after(increment, backup) && !continues(increment, table) && !is_pending
         };
         let mut found = self.search(&has_ended).await?;
-        let is_unfit = |increment: &BackupIncrement| is_later(increment, backup) && !fits(increment, table);
+        let is_unfit = |increment: &BackupIncrement| is_after(increment, backup) && !fits(increment, table);
         if found.before.as_deref().is_some_and(is_unfit) {
             found = self.search(&is_unfit).await?;
         }
         let next = found.before.as_ref().map_or(*self.numbers.start(), |before| before.number + 1);
         let end = match found.after {
-            Some(after) if after.number == next => {
-                match after.tables.iter().find(|entry| entry.table == id) {
-                    None => ChainEnd::Dropped,
-                    Some(entry) if is_continuous(entry) => ChainEnd::Gap,
-                    Some(_) => ChainEnd::NotContinuous,
-                }
-            }
+            Some(after) if after.number == next => match entry_in(&after, entry) {
+                _ if timeline_of(&after) != backup.timeline => ChainEnd::SetBack,
+                None => ChainEnd::Dropped,
+                Some(entry) if is_continuous(entry) => ChainEnd::Gap,
+                Some(_) => ChainEnd::NotContinuous,
+            },
             None if next > self.newest_number() => ChainEnd::Complete,
             _ => ChainEnd::Damage(self.describe_loss(next).await?),
         };
@@ -283,9 +286,16 @@ pub(crate) fn complete_until(increment: Option<&BackupIncrement>, table: &Backup
     until_ms.or(table.files.iter().map(|file| file.clock_ms).min()).unwrap_or_default()
 }
 
-/// Whether an increment was started after a backup, and so knows all its tables.
+/// Whether an increment was started after a backup in its timeline, and so knows all its tables.
 pub(crate) fn is_later(increment: &BackupIncrement, backup: &BackupManifest) -> bool {
-    increment.started_ms > backup.moment_ms && increment.meta_revision >= backup.meta_revision
+    timeline_of(increment) == backup.timeline
+        && increment.started_ms > backup.moment_ms
+        && increment.meta_revision >= backup.meta_revision
+}
+
+/// The same, or in a later timeline. Unlike [`is_later`], it holds for all further increments.
+fn is_after(increment: &BackupIncrement, backup: &BackupManifest) -> bool {
+    timeline_of(increment) > backup.timeline || is_later(increment, backup)
 }
 
 /// Whether an increment continues a table, and all its partitions have responded at least once.

@@ -8,6 +8,9 @@
 //!
 //! An increment is written last. Only one can have a number, so there is one sequence, even if two nodes
 //! believe that they are the metadata leader.
+//!
+//! The sequence consists of timelines. A new one begins if the cluster was set back, and continues no backup of an
+//! earlier one.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -47,6 +50,16 @@ pub fn is_continuous(table: &TableEntry) -> bool {
     table.settings.as_ref().and_then(|settings| settings.history).is_some_and(|history| history.backup)
 }
 
+/// The timeline of an increment. It never decreases from one increment to the next.
+pub fn timeline_of(increment: &BackupIncrement) -> u64 {
+    increment.position.unwrap_or_default().timeline
+}
+
+/// The entry of a table in an increment. None: the table did not exist then.
+pub fn entry_in<'a>(increment: &'a BackupIncrement, table: &TableEntry) -> Option<&'a TableEntry> {
+    increment.tables.iter().find(|entry| entry.is_same_table(table))
+}
+
 /// Whether a table can be restored from a backup and all increments up to this one: it has all changes
 /// since the backup.
 pub fn follows(increment: &BackupIncrement, table: &BackupTable) -> bool {
@@ -58,11 +71,11 @@ pub fn continues(increment: &BackupIncrement, table: &BackupTable) -> bool {
     let count = |first: u32, last: u32| (u64::from(last) + 1).saturating_sub(first.into());
     table.files.iter().all(|file| {
         let mut buckets = 0;
-        let has_all_changes = runs_of(increment, file).all(|run| {
+        let has_all_changes = runs_of(increment, table, file).all(|run| {
             let first = run.first_bucket.max(file.first_bucket);
             let last = run.last_bucket.min(file.last_bucket);
             buckets += count(first, last);
-            run.complete_after <= file.revision && run.recovered_ms <= file.clock_ms
+            run.complete_after <= file.revision && run.interrupted_ms <= file.clock_ms
         });
         has_all_changes && buckets == count(file.first_bucket, file.last_bucket)
     })
@@ -73,12 +86,14 @@ pub(crate) fn runs<'a>(
     increment: &'a BackupIncrement,
     table: &'a BackupTable,
 ) -> impl Iterator<Item = (&'a BackupFile, &'a SavedHistory)> {
-    table.files.iter().flat_map(|file| runs_of(increment, file).map(move |run| (file, run)))
+    table.files.iter().flat_map(|file| runs_of(increment, table, file).map(move |run| (file, run)))
 }
 
-/// The saved history of the buckets in a file.
+/// The saved history of the buckets in a file. Another timeline has none, because its ids and revisions have
+/// another meaning.
 fn runs_of<'a>(
     increment: &'a BackupIncrement,
+    saved: &BackupTable,
     file: &BackupFile,
 ) -> impl Iterator<Item = &'a SavedHistory> + use<'a> {
     let table = file.table;
@@ -86,7 +101,10 @@ fn runs_of<'a>(
     let last = file.last_bucket;
     let is_in_file =
         move |run: &&SavedHistory| run.table == table && run.first_bucket <= last && first <= run.last_bucket;
-    increment.saved.iter().filter(is_in_file)
+    let has_table = timeline_of(increment) == saved.timeline
+        && saved.entry.as_ref().is_some_and(|entry| entry_in(increment, entry).is_some());
+    let runs = if has_table { increment.saved.as_slice() } else { &[] };
+    runs.iter().filter(is_in_file)
 }
 
 impl Catalog {
@@ -173,6 +191,19 @@ impl Catalog {
         }
     }
 
+    /// All marks that can be read.
+    pub(crate) async fn marks(&self) -> Result<Vec<BackupMark>, BackupError> {
+        let mut marks = Vec::new();
+        for (name, _) in self.store().folder(MARKS).list("").await? {
+            match self.mark(&name).await {
+                Ok(mark) => marks.push(mark),
+                Err(error) if error.is_permanent() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(marks)
+    }
+
     /// Deletes the increments before this one, with their files and marks.
     pub(crate) async fn delete_increments_before(&self, first: u64) -> Result<(), BackupError> {
         let is_unused = |path: &str| parse_path(path).is_some_and(|(number, _)| number < first);
@@ -186,12 +217,8 @@ impl Catalog {
                 self.store().delete(unused.collect()).await?;
             }
         }
-        for (path, _) in self.store().list(MARKS).await? {
-            match self.read_message(&path, |_: &BackupMark| true).await {
-                Ok(mark) if mark.increment < first => self.store().delete(vec![path]).await?,
-                Err(error) if !error.is_permanent() => return Err(error),
-                _ => {}
-            }
+        for mark in self.marks().await?.iter().filter(|mark| mark.increment < first) {
+            self.store().delete(vec![format!("{MARKS}/{}", mark.name)]).await?;
         }
         damage::remove(self.store(), is_unused).await
     }

@@ -122,8 +122,9 @@ impl Inventory {
         Ok(newest.map(|newest| complete_until(Some(&newest), table)))
     }
 
-    /// The backups to delete. A damaged or unreadable backup never takes the place of an intact one.
-    pub async fn expired(&self, keep: Retention, now_ms: u64) -> Result<Vec<&str>, BackupError> {
+    /// The backups to delete. A damaged or unreadable backup never takes the place of an intact one, and
+    /// marks keep the backups that they need.
+    pub async fn expired(&mut self, keep: Retention, now_ms: u64) -> Result<Vec<String>, BackupError> {
         let mut manifests = self.catalog.manifests(self.ids.clone());
         let mut intact = Vec::new();
         while let Some((id, manifest)) = manifests.next().await {
@@ -140,7 +141,8 @@ impl Inventory {
             intact.iter().all(|other| other != id) && intact.iter().any(|other| other.as_str() > id)
         };
         expired.retain(|id| surplus.contains(id) || is_replaced(id));
-        Ok(expired)
+        let expired = expired.into_iter().map(str::to_owned).collect();
+        Box::pin(self.without_marked(expired)).await
     }
 }
 

@@ -4,6 +4,7 @@
 //! files if an earlier backup and the changes since give the same state. It never returns an earlier state
 //! because of damage: it fails, and names the nearest time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
@@ -13,10 +14,12 @@ use proto::v1::{
     BackupIncrement, BackupManifest, BackupTable, ClusterSettings, TableEntry, TableRestore, Users,
 };
 
-use crate::increment_log::{Chain, ChainEnd, complete_until, is_later};
-use crate::increments::{follows, is_continuous, runs};
+use crate::increment_log::{Boundary, Chain, ChainEnd, complete_until, is_later};
+use crate::increments::{entry_in, follows, is_continuous, runs, timeline_of};
 use crate::inventory::{describe_size, saved_ms};
 use crate::{BackupError, Inventory, id};
+
+mod marks;
 
 /// Partitions are saved at nearly the same time. A greater difference is reported.
 const MAX_UNREPORTED_LAG_MS: u64 = 1_000;
@@ -93,8 +96,9 @@ impl Inventory {
                     let entry = table.entry.as_ref().filter(|entry| entry.name == name)?;
                     let size = describe_size(std::slice::from_ref(table));
                     let time_ms = saved_ms(table);
-                    let table = entry.table;
                     let is_restored = entry.restored.is_some();
+                    let table =
+                        TableEntry { table: entry.table, identity: entry.identity, ..TableEntry::default() };
                     Some((id.clone(), Some(SavedTable { table, is_restored, time_ms, size })))
                 })),
                 Err(error) if error.is_permanent() && id != backup => found.push((id, None)),
@@ -102,16 +106,16 @@ impl Inventory {
             }
         }
         let table = choose(name, backup, &target, &found)?;
-        let has_table = |saved: &SavedTable| saved.table == table;
+        let has_table = |saved: &SavedTable| saved.table.is_same_table(&table);
         let ids = found.iter().filter(|(_, saved)| saved.as_ref().is_none_or(has_table));
         let ids: Vec<String> = ids.map(|(id, _)| id.clone()).collect();
-        self.nearest_states(table, &ids, &target).await?.into_plan(name, &target)
+        self.nearest_states(&table, &ids, &target).await?.into_plan(name, &target)
     }
 
     /// Plans the restore of a table from exactly this backup, with all changes since.
     pub async fn plan_test(&mut self, table: &TableEntry, backup: &str) -> Result<TablePlan, BackupError> {
         let target = self.target(backup, LATEST).await?;
-        self.nearest_states(table.table, &[backup.to_owned()], &target).await?.into_plan(&table.name, &target)
+        self.nearest_states(table, &[backup.to_owned()], &target).await?.into_plan(&table.name, &target)
     }
 
     /// Plans the restore of all tables that existed at a time, with the users and settings of that time.
@@ -125,12 +129,13 @@ impl Inventory {
         let mut failures = Vec::new();
         let mut left_out = Vec::new();
         for saved in backup.tables.iter().filter_map(|table| table.entry.as_ref()) {
-            if metadata.tables.iter().all(|table| table.table != saved.table) {
+            if metadata.tables.iter().all(|table| !table.is_same_table(saved)) {
                 left_out.push(dropped(&saved.name));
             }
         }
-        for TableEntry { table, name, .. } in &metadata.tables {
-            match self.nearest_states(*table, &ids, &target).await? {
+        for table in &metadata.tables {
+            let name = &table.name;
+            match self.nearest_states(table, &ids, &target).await? {
                 NearestStates { before: None, after_ms: None, damage: None } => {
                     left_out.push(format!("table {name} was left out, because it had no backup yet"));
                 }
@@ -163,17 +168,17 @@ impl Inventory {
         }
     }
 
-    /// The definition of a table in the plan of a cluster.
-    pub async fn entry(
-        &mut self,
-        restore: &TableRestore,
-        metadata: &SavedMetadata,
-    ) -> Result<TableEntry, BackupError> {
+    /// The definition of a table in a plan.
+    pub async fn entry(&mut self, restore: &TableRestore) -> Result<TableEntry, BackupError> {
         let id = restore.source.clone().unwrap_or_default().backup;
-        let backup = self.manifest(&id).await?.map_err(BackupError::NotRestorable)?;
-        let newer = metadata.tables.iter().filter(|entry| is_continuous(entry));
-        let mut entries = newer.chain(backup.tables.iter().filter_map(|table| table.entry.as_ref()));
-        let entry = entries.find(|entry| entry.table == restore.table).cloned();
+        let entries = match restore.definition_increment {
+            0 => {
+                let backup = self.manifest(&id).await?.map_err(BackupError::NotRestorable)?;
+                backup.tables.iter().filter_map(|table| table.entry.clone()).collect()
+            }
+            number => self.log.get(number).await?.map_err(BackupError::NotRestorable)?.tables.clone(),
+        };
+        let entry = entries.into_iter().find(|entry: &TableEntry| entry.is_source_of(restore));
         entry.ok_or_else(|| BackupError::NotFound(format!("table {} in backup {id}", restore.name)))
     }
 
@@ -196,7 +201,12 @@ impl Inventory {
             let increment = match &target.mark {
                 _ if target.to.is_empty() => None,
                 Some(mark) => Some(Arc::clone(mark)),
-                None => self.log.search(&|increment| !target.includes(increment.started_ms)).await?.before,
+                None => {
+                    let is_too_late = |increment: &BackupIncrement| {
+                        !target.includes(increment.started_ms) || timeline_of(increment) > backup.timeline
+                    };
+                    self.log.search(&is_too_late).await?.before
+                }
             };
             let metadata = SavedMetadata::new(
                 &backup,
@@ -223,7 +233,7 @@ impl Inventory {
     /// Searches in some backups, from the newest one back to the creation of the table.
     async fn nearest_states(
         &mut self,
-        table: u32,
+        table: &TableEntry,
         ids: &[String],
         target: &Target,
     ) -> Result<NearestStates, BackupError> {
@@ -239,7 +249,7 @@ impl Inventory {
                 }
             };
             let is_wanted =
-                |saved: &&BackupTable| saved.entry.as_ref().is_some_and(|entry| entry.table == table);
+                |saved: &&BackupTable| saved.entry.as_ref().is_some_and(|entry| entry.is_same_table(table));
             let saved = match backup.tables.iter().find(is_wanted) {
                 Some(saved) => saved,
                 None if target.includes(backup.moment_ms) => break,
@@ -257,18 +267,57 @@ impl Inventory {
                                 .await?
                         }
                     };
-                    let plan = TablePlan::new(&backup, saved, &chain, target);
-                    damaged = damaged.filter(|(time_ms, _)| plan.restore.time_ms < *time_ms);
-                    if let ChainEnd::Damage(why) = &chain.end {
-                        states.damage = Some(why.clone());
+                    let mut plan = TablePlan::new(&backup, saved, &chain, target);
+                    if let Some(last) = chain.last {
+                        Box::pin(self.update_definition(&mut plan, &backup, last, target)).await?;
                     }
-                    states.before = Some((plan, chain.end));
-                    break;
+                    let is_reached = target.is_reached(&plan);
+                    if is_reached || states.before.is_none() {
+                        damaged = damaged.filter(|(time_ms, _)| plan.restore.time_ms < *time_ms);
+                        if let ChainEnd::Damage(why) = &chain.end {
+                            states.damage = Some(why.clone());
+                        }
+                        states.before = Some((plan, chain.end));
+                    }
+                    // A backup just after a mark can have an earlier time, by the clocks of its partitions.
+                    if is_reached || !target.marks(table) {
+                        break;
+                    }
                 }
             }
         }
         states.damage = states.damage.or(damaged.map(|(_, why)| why));
         Ok(states)
+    }
+
+    /// Gives a plan the definition of the restored time, if an increment has it. `last` ends its chain.
+    async fn update_definition(
+        &mut self,
+        plan: &mut TablePlan,
+        backup: &BackupManifest,
+        last: Arc<BackupIncrement>,
+        target: &Target,
+    ) -> Result<(), BackupError> {
+        let time_ms = target.time_ms.filter(|_| target.mark.is_none() && target.is_reached(plan));
+        let candidates = match time_ms {
+            // Each definition is in an increment before it is replaced. So one of these two has it.
+            Some(time_ms) => {
+                let Boundary { before, after } = self.log.search(&|other| other.started_ms > time_ms).await?;
+                [after, before]
+            }
+            None => [Some(last), None],
+        };
+        for increment in candidates.iter().flatten().filter(|increment| is_later(increment, backup)) {
+            let entry = entry_in(increment, &plan.entry).filter(|entry| is_continuous(entry));
+            if let Some(entry) =
+                entry.filter(|entry| time_ms.is_none_or(|time_ms| entry.altered_ms <= time_ms))
+            {
+                plan.entry = entry.clone();
+                plan.restore.definition_increment = increment.number;
+                break;
+            }
+        }
+        Ok(())
     }
 
     async fn target(&mut self, backup: &str, to: &str) -> Result<Target, BackupError> {
@@ -288,9 +337,7 @@ impl Inventory {
             if marked.started_ms != mark.started_ms {
                 return Err(lost("the backup store has lost its increment".to_owned()));
             }
-            // The mark has all changes of its increment, and they are not later than this.
-            target.time_ms = Some(marked.saved.iter().map(|run| run.clock_ms).max().unwrap_or_default());
-            target.mark = Some(marked);
+            target = Target::of_mark(to, marked);
         }
         Ok(target)
     }
@@ -298,33 +345,36 @@ impl Inventory {
 
 /// A table with the wanted name in a backup.
 struct SavedTable {
-    table: u32,
+    /// Only its id and identity.
+    table: TableEntry,
     is_restored: bool,
     time_ms: u64,
     size: String,
 }
 
-/// The id of the table that a name means. A table that was dropped and created again may be empty, so the
+/// The table that a name means. A table that was dropped and created again may be empty, so the
 /// caller must choose. A table that was restored is the result of such a choice.
 fn choose(
     name: &str,
     backup: &str,
     target: &Target,
     found: &[(String, Option<SavedTable>)],
-) -> Result<u32, BackupError> {
+) -> Result<TableEntry, BackupError> {
     let readable = found.iter().filter_map(|(id, saved)| Some((id, saved.as_ref()?)));
     let mut choices: Vec<_> = readable.filter(|(id, _)| backup.is_empty() || *id == backup).collect();
     if target.time_ms.is_some() {
         let chosen = choices.iter().find(|(_, saved)| target.includes(saved.time_ms)).or(choices.last());
         choices = chosen.copied().into_iter().collect();
     }
-    choices.dedup_by_key(|(_, saved)| saved.table);
+    // A dropped table returns if the cluster is set back, so its backups need not be adjacent.
+    let mut seen = BTreeSet::new();
+    choices.retain(|(_, saved)| seen.insert((saved.table.table, saved.table.identity)));
     match choices.as_slice() {
         [] if !backup.is_empty() => Err(BackupError::NotFound(format!("table {name:?} in backup {backup}"))),
         [] if found.is_empty() => Err(BackupError::NotFound(format!("backup of table {name:?}"))),
         // No table has this id. The search reports why the backups cannot be read.
-        [] => Ok(0),
-        [(_, newest), earlier @ ..] if newest.is_restored || earlier.is_empty() => Ok(newest.table),
+        [] => Ok(TableEntry::default()),
+        [(_, newest), earlier @ ..] if newest.is_restored || earlier.is_empty() => Ok(newest.table.clone()),
         _ => {
             let choices = choices.iter().map(|(id, saved)| {
                 format!(
@@ -342,6 +392,17 @@ fn choose(
 }
 
 impl Target {
+    fn of_mark(name: &str, marked: Arc<BackupIncrement>) -> Self {
+        // The mark has all changes of its increment, and they are not later than this.
+        let time_ms = marked.saved.iter().map(|run| run.clock_ms).max().unwrap_or_default();
+        Self { to: name.to_owned(), time_ms: Some(time_ms), mark: Some(marked) }
+    }
+
+    /// Whether this is a mark, at which a table had continuous backup.
+    fn marks(&self, table: &TableEntry) -> bool {
+        self.mark.as_deref().and_then(|mark| entry_in(mark, table)).is_some_and(is_continuous)
+    }
+
     fn includes(&self, time_ms: u64) -> bool {
         self.time_ms.is_none_or(|until_ms| time_ms <= until_ms)
     }
@@ -393,6 +454,9 @@ impl TablePlan {
                 "later changes were left out, because it had no continuous backup".to_owned()
             }
             ChainEnd::Gap => "later changes were not saved completely".to_owned(),
+            ChainEnd::SetBack => {
+                "the cluster was set back after this time, and its later changes were left out".to_owned()
+            }
             ChainEnd::Complete if last.is_none() && is_continuous(&saved) => {
                 "the store has no later changes".to_owned()
             }
@@ -403,6 +467,7 @@ impl TablePlan {
         let restore = TableRestore {
             source: backup.source.clone(),
             table: saved.table,
+            identity: saved.identity,
             name: saved.name.clone(),
             to: target.to.clone(),
             first_increment,
@@ -413,9 +478,7 @@ impl TablePlan {
             left_out,
             ..TableRestore::default()
         };
-        let mut newer = last.filter(|last| is_later(last, backup)).into_iter().flat_map(|last| &last.tables);
-        let entry = newer.find(|entry| entry.table == saved.table).cloned().unwrap_or(saved);
-        Self { entry, restore, cluster_version: backup.cluster_version, requestable_ms }
+        Self { entry: saved, restore, cluster_version: backup.cluster_version, requestable_ms }
     }
 }
 
@@ -434,6 +497,7 @@ impl NearestStates {
             (None, None) => "it has no backup from before then".to_owned(),
             (Some((_, ChainEnd::Dropped)), None) => "it had been dropped".to_owned(),
             (Some((_, ChainEnd::NotContinuous)), None) => "it had no continuous backup".to_owned(),
+            (Some((_, ChainEnd::SetBack)), None) => "the cluster was set back before then".to_owned(),
             (Some(_), None) => "its changes are not saved up to then".to_owned(),
         };
         let advice = match (before_ms.map(format_time), after_ms.map(format_time)) {

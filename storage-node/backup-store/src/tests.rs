@@ -154,7 +154,7 @@ fn manifest(catalog: &Catalog, id: &str, files: Vec<BackupFile>) -> BackupManife
     let entry = Some(TableEntry { table: TABLE, name: "orders".to_owned(), ..TableEntry::default() });
     BackupManifest {
         source: Some(catalog.source(String::new(), id)),
-        tables: vec![BackupTable { entry, files }],
+        tables: vec![BackupTable { entry, files, timeline: 0 }],
         ..BackupManifest::default()
     }
 }
@@ -515,7 +515,7 @@ async fn backups_of_format_1_are_readable() {
             back_up(&catalog, id, vec![file]).await;
         }
         let manifest = catalog.manifest(id).await.expect("UPDATE_FIXTURES=1 writes missing fixtures");
-        let [BackupTable { entry: Some(entry), files }] = &manifest.tables[..] else {
+        let [BackupTable { entry: Some(entry), files, .. }] = &manifest.tables[..] else {
             panic!("{manifest:?}")
         };
         assert_eq!((entry.name.as_str(), entry.table), ("orders", TABLE));

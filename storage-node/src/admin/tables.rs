@@ -86,6 +86,7 @@ impl Tables {
                         max => max,
                     },
                     min_partitions: 0,
+                    identity: known.identity,
                     partitions: empty_lists(if request.partitions == 0 {
                         known.min_partitions
                     } else {
@@ -116,6 +117,8 @@ impl Tables {
         if request.options.as_ref().and_then(|options| options.history).is_some_and(|history| !history.backup)
         {
             self.backups.increments.save_last_changes(&request.name).await;
+        } else {
+            self.backups.increments.save_definition(&request.name).await;
         }
         match self.meta.propose(Command::AlterTable(request)).await?.outcome {
             Some(Outcome::Table(table)) => Ok(AlterTableResponse { table: Some(table) }),

@@ -200,7 +200,11 @@ impl Backups {
                 "`latest` means the newest saved state: give the mark another name",
             ));
         }
-        self.increments.mark(name.as_str()).await?;
+        let marked = self.increments.mark(name.as_str()).await;
+        if marked.as_ref().is_err_and(|failure| failure.reason() == Reason::BackupNotReady) {
+            self.monitor.expedite_backup();
+        }
+        marked?;
         Ok(MarkBackupResponse {})
     }
 

@@ -3,20 +3,22 @@
 //! ```text
 //!   the last increment: how far the changes of each bucket are saved
 //!     ─▶ SaveChanges to all nodes: each saves the changes of the partitions that it leads
-//!     ─▶ the next increment
+//!     ─▶ announce the next increment in the metadata ─▶ write it
 //! ```
 //!
-//! The only record is the last increment in the store. So a new metadata leader continues from it, and new
-//! leaders of partitions need to know nothing.
+//! The only record of the progress is the last increment in the store. So a new metadata leader continues from it,
+//! and new leaders of partitions need to know nothing. If the metadata does not know that increment, the cluster was
+//! set back, and a new timeline begins.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup_store::increments::{self, is_continuous};
-use backup_store::{BackupError, Catalog, IncrementLog, Store, StoreUrl};
+use backup_store::increments::{self, continues, entry_in, is_continuous};
+use backup_store::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUrl};
 use bytes::Bytes;
 use futures::future::join_all;
 use proto::failure;
+use proto::v1::meta_command::Command;
 use proto::v1::{BackupIncrement, BackupMark, BucketRun, Failure, Reason, SaveChangesRequest, TableEntry};
 use state_machine::meta::MetaState;
 use tokio::sync::Mutex;
@@ -28,8 +30,10 @@ use super::moment;
 use super::plan::automatic::{has_begun, saved_in};
 use super::plan::buckets::{all_buckets, without};
 use super::plan::saved_history::NewIncrement;
+use super::plan::timeline::next_position;
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
+use crate::seams::simulation::{self, Rule};
 use crate::seams::{clock, runtime};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -37,13 +41,12 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most increments in a row that are added before they are due, because a new table waits for one.
 const MAX_EARLY_INCREMENTS: u32 = 3;
-/// A node reads changes for about five seconds. The store may need more time.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A node saves as many changes as the store accepts in half of this time.
+pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a backup or the drop of a table waits for an increment.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(400);
-/// How often a common moment is tried for a mark.
-const MARK_ATTEMPTS: u32 = 3;
+/// The pause between two attempts to take the moment of a mark.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Adds increments while this node is the metadata leader.
@@ -74,6 +77,8 @@ struct AddedIncrement {
     increment: Arc<BackupIncrement>,
     /// Whether all partitions have responded.
     is_complete: bool,
+    /// Whether changes are left for the next increment.
+    has_backlog: bool,
 }
 
 impl Increments {
@@ -138,14 +143,33 @@ impl Increments {
         }
     }
 
+    /// Saves the definition of a table before it is altered, so that a restore to any time finds it. A store that
+    /// does not respond must not prevent the change.
+    pub async fn save_definition(&self, table: &str) {
+        let Some((state, store)) = self.meta.applied_state().zip(self.stores.url()) else { return };
+        let Some(entry) = tables(&state).into_iter().find(|entry| entry.name == table) else { return };
+        let last = self.last_in(&store).unwrap_or_default();
+        let is_saved = entry_in(&last, &entry).is_some_and(|saved| saved.altered_ms == entry.altered_ms);
+        if !is_saved && !self.add_until(|_| true).await {
+            tracing::warn!(table, "the last definition of a table may be missing in the backup store");
+        }
+    }
+
     /// Waits until the changes of all tables with continuous backup are being saved. Increments cannot
     /// continue a backup from before that. After a timeout, the monitor finds the gap. Returns the ids of
     /// these tables.
+    ///
+    /// Fails until this metadata leader has added an increment: only then is the timeline in the metadata known to
+    /// be right.
     pub async fn begin_new_tables(&self) -> Result<Vec<u32>, Problem> {
         let tables = tables(&*self.meta.state().await?);
         let has_all = |last: &BackupIncrement| tables.iter().all(|table| has_begun(last, table));
-        if self.stores.url().is_some_and(|store| !has_all(&self.last_in(&store).unwrap_or_default())) {
-            self.add_until(|added| has_all(&added.increment)).await;
+        if let Some(store) = self.stores.url()
+            && !has_all(&self.last_in(&store).unwrap_or_default())
+            && !self.add_until(|added| has_all(&added.increment)).await
+            && self.last_in(&store).is_none()
+        {
+            return Err(Problem("continuous backup has not begun yet".to_owned()));
         }
         Ok(tables.iter().map(|table| table.table).collect())
     }
@@ -171,13 +195,20 @@ impl Increments {
         let catalog = Catalog::new(self.stores.open(&url)?, cluster);
         catalog.check_encryption().await?;
         let has_succeeded = std::mem::take(&mut attempts.has_succeeded);
-        let last = match self.last_in(&url).filter(|_| has_succeeded) {
+        let mut last = match self.last_in(&url).filter(|_| has_succeeded) {
             Some(last) => last,
             None => Arc::new(last_increment(&catalog).await?),
         };
         let state = self.meta.state().await?;
         let started_ms = self.meta.common_ms(&state);
         let started_ms = started_ms.ok_or_else(|| Problem("too few nodes have reported".to_owned()))?;
+        let saved = last.position.filter(|_| simulation::is_enabled(Rule::TimelinesAreSeparate));
+        let position = next_position(saved, state.timeline_position());
+        if saved.is_some_and(|saved| saved.timeline != position.timeline) {
+            tracing::warn!(position.timeline, "the backup store has another history: a new timeline begins");
+            let BackupIncrement { number, started_ms, .. } = *last;
+            last = Arc::new(BackupIncrement { number, started_ms, ..BackupIncrement::default() });
+        }
         let mut next = NewIncrement::new(&last, started_ms, &buckets_of(&tables(&state)));
         let number = next.get().number;
         let request = SaveChangesRequest {
@@ -205,69 +236,110 @@ impl Increments {
                 }
             }
         }
-        // Fails if this node is no longer the metadata leader.
-        self.meta.state().await?;
+        // This also fails if this node is no longer the metadata leader.
+        self.meta.propose(Command::AnnounceIncrement(position)).await?;
         let definition = |entry: TableEntry| match is_continuous(&entry) {
             true => TableEntry { restored: None, ..entry },
-            false => TableEntry { table: entry.table, name: entry.name, ..TableEntry::default() },
+            false => TableEntry {
+                table: entry.table,
+                identity: entry.identity,
+                name: entry.name,
+                ..TableEntry::default()
+            },
         };
         let increment = Arc::new(BackupIncrement {
             tables: tables_of(&state).into_iter().map(definition).collect(),
             settings: Some(state.settings().clone()),
             users: state.users_message(),
             meta_revision: state.map().revision.0,
+            position: Some(position),
             ..next.get().clone()
         });
         catalog.add_increment(&increment).await?;
         (attempts.has_succeeded, *self.last.lock()) = (true, Some((url, Arc::clone(&increment))));
-        Ok(AddedIncrement { catalog, is_complete: next.is_complete(), increment })
+        Ok(AddedIncrement {
+            catalog,
+            is_complete: next.is_complete(),
+            has_backlog: next.has_backlog,
+            increment,
+        })
     }
 
-    /// Gives the present moment of all tables with continuous backup a name.
+    /// Gives the present moment of all tables with continuous backup a name, if they can be restored to it.
     pub async fn mark(&self, name: &str) -> Result<(), Failure> {
-        let failed = |Problem(why)| failure::rejected(format!("the mark was not created: {why}"));
         let mut attempts = self.attempts.lock().await;
-        let state = self.meta.state().await?;
-        if tables(&state).is_empty() {
+        if tables(&*self.meta.state().await?).is_empty() {
             let why = "no table has continuous backup: `trilith table alter TABLE --history-backup`";
-            return Err(failed(Problem(why.to_owned())));
+            return Err(no_mark(Problem(why.to_owned())));
         }
         // Then few changes are left, and the state is pinned for a short time.
-        let AddedIncrement { catalog, .. } = self.add(&mut attempts, Bytes::new()).await.map_err(failed)?;
-        let backup = match catalog.manifest("").await {
-            Err(error) if !error.is_permanent() => return Err(failed(error.into())),
-            backup => backup.unwrap_or_default(),
-        };
-        if let Some(table) = tables(&state).iter().find(|table| saved_in(&backup, table).is_none()) {
-            let why = format!("a mark needs a backup of table {}, which is not complete yet", table.name);
-            return Err(Failure::new(Reason::BackupNotReady, why));
-        }
-        for _ in 0..MARK_ATTEMPTS {
+        let added = self.add(&mut attempts, Bytes::new()).await.map_err(no_mark)?;
+        added.check_backup().await?;
+        for hold in moment::HOLDS {
             let state = self.meta.state().await?;
             let buckets = buckets_of(&tables(&state));
             let moment = Bytes::copy_from_slice(runtime::random_uuid().as_bytes());
             let is_enough = |held: &[BucketRun]| without(&buckets, held).is_empty();
-            let pinned = moment::take(&self.meta, &self.node_calls, &moment, is_enough).await;
+            let pinned = moment::take(&self.meta, &self.node_calls, &moment, hold, is_enough).await;
             if pinned.is_some_and(|pinned| is_enough(&pinned)) {
-                let added = self.add(&mut attempts, moment).await.map_err(failed)?;
+                let added = self.add(&mut attempts, moment).await.map_err(no_mark)?;
+                if added.has_backlog {
+                    let why = "a mark needs all earlier changes, which are still being saved";
+                    return Err(Failure::new(Reason::BackupNotReady, why));
+                }
                 if added.is_complete {
-                    let BackupIncrement { number: increment, started_ms, .. } = *added.increment;
-                    let mark = BackupMark { name: name.to_owned(), increment, started_ms };
-                    return added.catalog.add_mark(&mark).await.map_err(|error| match error {
-                        BackupError::Exists(_) => {
-                            Failure::new(Reason::AlreadyExists, format!("the mark {name} already exists"))
-                        }
-                        error => Failure::new(
-                            Reason::Incomplete,
-                            format!("the mark may not have been stored: {error}"),
-                        ),
-                    });
+                    drop(attempts);
+                    return Box::pin(added.mark(name)).await;
                 }
             }
             tokio::time::sleep(MARK_INTERVAL).await;
         }
-        Err(failed(Problem("a partition has no leader, or is slow: try again".to_owned())))
+        Err(no_mark(Problem("a partition has no leader, or is slow: try again".to_owned())))
     }
+}
+
+impl AddedIncrement {
+    /// Fails unless it continues the newest backup. While a mark waits for one, no writes are held for it.
+    async fn check_backup(&self) -> Result<(), Failure> {
+        let backup = match self.catalog.manifest("").await {
+            Err(error) if !error.is_permanent() => return Err(no_mark(error.into())),
+            backup => backup.unwrap_or_default(),
+        };
+        let is_continued =
+            |saved| continues(&self.increment, saved) || !simulation::is_enabled(Rule::MarksAreRestorable);
+        let mut tables = self.increment.tables.iter().filter(|table| is_continuous(table));
+        let Some(table) = tables.find(|table| !saved_in(&backup, table).is_some_and(is_continued)) else {
+            return Ok(());
+        };
+        let why = format!("a mark needs a backup of table {}, which is not complete yet", table.name);
+        Err(Failure::new(Reason::BackupNotReady, why))
+    }
+
+    /// Gives its end a name, if the planner of restores can reach it.
+    async fn mark(self, name: &str) -> Result<(), Failure> {
+        let BackupIncrement { number: increment, started_ms, .. } = *self.increment;
+        if simulation::is_enabled(Rule::MarksAreRestorable) {
+            let mut inventory =
+                Inventory::read(&self.catalog).await.map_err(|error| no_mark(error.into()))?;
+            inventory.check_mark(name, self.increment).await.map_err(|error| match error {
+                BackupError::NotRestorable(why) => {
+                    Failure::new(Reason::BackupNotReady, format!("a mark needs a new backup: {why}"))
+                }
+                error => no_mark(error.into()),
+            })?;
+        }
+        let mark = BackupMark { name: name.to_owned(), increment, started_ms };
+        self.catalog.add_mark(&mark).await.map_err(|error| match error {
+            BackupError::Exists(_) => {
+                Failure::new(Reason::AlreadyExists, format!("the mark {name} already exists"))
+            }
+            error => Failure::new(Reason::Incomplete, format!("the mark may not have been stored: {error}")),
+        })
+    }
+}
+
+fn no_mark(Problem(why): Problem) -> Failure {
+    failure::rejected(format!("the mark was not created: {why}"))
 }
 
 /// The state from which the next increment continues. If the newest ones cannot be read, it saves their

@@ -10,9 +10,10 @@ use proto::v1::{BucketRun, HoldWritesRequest, PinStateRequest};
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::{NodeCall, NodeCalls};
 
-/// How long writes are held for a moment.
-const WRITE_HOLD_DURATION: Duration = Duration::from_millis(100);
-const HOLD_TIMEOUT: Duration = Duration::from_millis(150);
+/// The longest time for which writes are held, in each attempt to take a moment. A hold ends as soon as the state
+/// is pinned, which takes about four round trips. So only a slow network or a busy node uses the later ones.
+pub const HOLDS: [Duration; 4] = [Duration::from_millis(100), Duration::from_millis(400), MAX_HOLD, MAX_HOLD];
+pub const MAX_HOLD: Duration = Duration::from_secs(1);
 
 /// Holds the writes to all partitions, and pins the state of all nodes, if the writes to enough buckets are
 /// held. Returns the buckets that were held until then.
@@ -20,20 +21,22 @@ pub async fn take(
     meta: &MetaLeader,
     node_calls: &NodeCalls,
     moment: &Bytes,
+    hold: Duration,
     is_enough: impl Fn(&[BucketRun]) -> bool,
 ) -> Option<Vec<BucketRun>> {
-    let hold_ms = WRITE_HOLD_DURATION.as_millis() as u32;
-    let request = HoldWritesRequest { moment: moment.clone(), hold_ms };
+    let request = HoldWritesRequest { moment: moment.clone(), hold_ms: hold.as_millis() as u32 };
     let alive = meta.view().alive();
-    let responses = call_all(node_calls, alive, &request).await;
+    // The rest of the time is for pinning the state.
+    let responses = call_all(node_calls, alive, &request, hold * 3 / 4).await;
     let (nodes, held): (Vec<_>, Vec<_>) =
         responses.into_iter().map(|(node, response)| (node, response.held)).unzip();
     if !is_enough(&held.concat()) {
+        call_all(node_calls, nodes, &HoldWritesRequest { hold_ms: 0, ..request }, hold).await;
         return None;
     }
     // On a node that has not responded, the hold may begin after the moment.
     let request = PinStateRequest { moment: moment.clone() };
-    let responses = call_all(node_calls, nodes, &request).await;
+    let responses = call_all(node_calls, nodes, &request, hold * 2).await;
     Some(responses.into_iter().flat_map(|(_, response)| response.held).collect())
 }
 
@@ -42,9 +45,10 @@ async fn call_all<C: NodeCall>(
     node_calls: &NodeCalls,
     nodes: impl IntoIterator<Item = NodeId>,
     request: &C,
+    timeout: Duration,
 ) -> Vec<(NodeId, C::Response)> {
     let calls = nodes
         .into_iter()
-        .map(|node| async move { Some((node, node_calls.call(node, request, HOLD_TIMEOUT).await.ok()?)) });
+        .map(|node| async move { Some((node, node_calls.call(node, request, timeout).await.ok()?)) });
     join_all(calls).await.into_iter().flatten().collect()
 }

@@ -42,6 +42,7 @@ pub struct BackupMonitor {
     stores: Arc<Stores>,
     increments: Arc<Increments>,
     is_check_requested: AtomicBool,
+    is_backup_awaited: AtomicBool,
     replaced_job: Mutex<Option<BackupJob>>,
 }
 
@@ -77,6 +78,7 @@ impl BackupMonitor {
             stores,
             increments,
             is_check_requested: AtomicBool::new(false),
+            is_backup_awaited: AtomicBool::new(false),
             replaced_job: Mutex::default(),
         })
     }
@@ -84,6 +86,12 @@ impl BackupMonitor {
     /// Requests a check, because the store has changed or damage was found.
     pub fn check_soon(&self) {
         self.is_check_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Starts a backup without the usual pause, if one is needed. A mark waits for it.
+    pub fn expedite_backup(&self) {
+        self.is_backup_awaited.store(true, Ordering::Relaxed);
+        self.check_soon();
     }
 
     /// The job before the last automatic backup. Its caller may still ask for the result.
@@ -162,7 +170,9 @@ impl BackupMonitor {
         let Some(check) = &known.check else { return Ok(false) };
         let last = self.increments.last_in(store).unwrap_or_default();
         let is_damaged = matches!(check.damage, Some((Kind::BackupDamaged, _)));
-        let coverage = Coverage { tables, backup: &check.backup, is_damaged, last_increment: &last };
+        let is_awaited = self.is_backup_awaited.swap(false, Ordering::Relaxed);
+        let coverage =
+            Coverage { tables, backup: &check.backup, is_damaged, is_awaited, last_increment: &last };
         if let Some(cause) = coverage.due_backup(&store.to_string(), state.job(), now_ms)
             && self.meta.state().await?.job() == state.job()
         {

@@ -6,3 +6,4 @@ pub mod cluster_restore;
 pub mod restore_test;
 pub mod saved_history;
 pub mod schedule;
+pub mod timeline;

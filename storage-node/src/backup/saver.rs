@@ -19,7 +19,7 @@ use backup_store::{Store, StoreUrl};
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use placement::{Bucket, PartitionId, TableId};
+use placement::PartitionId;
 use proto::failure;
 use proto::v1::{
     BackupSource, BucketRun, CheckBackupStoreRequest, CheckBackupStoreResponse, Failure, HoldWritesRequest,
@@ -30,15 +30,18 @@ use state_machine::partition::Descriptor;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::changes::NextChanges;
 use self::node_backup::NodeBackup;
 use self::partition::PinnedPartition;
 use super::Stores;
+use super::moment::MAX_HOLD;
 use crate::raft::group::WriteHold;
 use crate::raft::network::throttle::SnapshotThrottle;
 use crate::raft::{Group, Groups};
 use crate::seams::{clock, runtime};
 use crate::storage::disk::DiskMonitor;
 
+mod budget;
 mod changes;
 mod data_file;
 mod node_backup;
@@ -48,8 +51,6 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-/// The maximum time for which writes are held.
-const MAX_HOLD: Duration = Duration::from_secs(1);
 /// How long a partition without a common moment may take to confirm its leader.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pinned states keep overwritten data on the disk. They are released after this time without
@@ -64,9 +65,8 @@ pub struct Saver {
     throttle: Arc<SnapshotThrottle>,
     disk: Arc<DiskMonitor>,
     state: Mutex<State>,
-    /// Locked while changes are saved, which uses as much memory as a data file. The start of the first
-    /// partition for which there was no time. None: there was time for all.
-    next_changes: tokio::sync::Mutex<Option<(TableId, Bucket)>>,
+    /// Locked while changes are saved, which uses as much memory as a data file.
+    next_changes: tokio::sync::Mutex<NextChanges>,
 }
 
 #[derive(Default)]
@@ -106,11 +106,17 @@ impl Saver {
         Arc::new(Self { groups, stores, throttle, disk, state, next_changes })
     }
 
-    /// Holds the writes to all partitions that this node leads.
+    /// Holds the writes to all partitions that this node leads, or ends that hold.
     pub async fn hold_writes(&self, request: HoldWritesRequest) -> Result<HoldWritesResponse, Failure> {
         let until = clock::now() + Duration::from_millis(request.hold_ms.into()).min(MAX_HOLD);
         {
             let mut state = self.state.lock();
+            if request.hold_ms == 0 {
+                if state.moment == request.moment {
+                    state.held.clear();
+                }
+                return Ok(HoldWritesResponse::default());
+            }
             // Writes may have continued since the first hold, after other partitions were pinned.
             if state.moment == request.moment {
                 return Err(failure::invalid("writes were held for this moment before: choose a new id"));

@@ -11,6 +11,8 @@ use state_machine::meta::MetaState;
 use state_machine::meta::disks::nodes_without_room;
 
 use super::meta_leader::MetaLeader;
+use crate::seams::runtime;
+use crate::seams::simulation::{self, Rule};
 
 /// The cluster splits partitions by load: see docs/internals/decisions/0046.
 const DEFAULT_PARTITIONS: u32 = 1;
@@ -68,6 +70,7 @@ pub fn new_table(
         indexes: request.indexes.clone(),
         max_partitions: request.max_partitions,
         min_partitions: 0,
+        identity: if simulation::is_enabled(Rule::TimelinesAreSeparate) { runtime::random_u64() } else { 0 },
         partitions: places.into_iter().map(list).collect(),
     })
 }

@@ -43,6 +43,10 @@ pub enum Rule {
     IncrementsEndBetweenEntries,
     /// A new backup does not refer to a damaged file.
     DamagedFilesAreSavedAgain,
+    /// Backups tell the tables and changes from before and after a set-back of the metadata apart.
+    TimelinesAreSeparate,
+    /// A mark is confirmed only if the saved changes reach it without a gap.
+    MarksAreRestorable,
     /// The copy for a damaged replica has all entries that were purged from its log.
     CopiesReachTheLog,
     /// A replica that is known to be damaged is not copied.

@@ -96,7 +96,7 @@ impl UnsavedChanges {
             let is_recovered = known.revision > progress.counter
                 || last_change_ms(view, group, table, run, known.revision)? > known.read_ms;
             if is_recovered {
-                known.recovered_ms = clock_ms;
+                known.interrupted_ms = clock_ms;
             }
             let is_incomplete = known.complete_after > known.revision;
             if is_recovered || is_incomplete || recorded_after.is_none_or(|after| known.revision < after) {
@@ -161,6 +161,11 @@ impl UnsavedChanges {
     /// restore would have a part of a transaction or of a collection.
     pub fn end_after_entry(&mut self) {
         self.is_ending = true;
+    }
+
+    /// Whether changes are left that no page had.
+    pub fn has_backlog(&self) -> bool {
+        self.runs.iter().any(|(_, run)| run.revision < self.counter)
     }
 
     /// How far the changes are saved, if all pages were.

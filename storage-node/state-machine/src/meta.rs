@@ -58,6 +58,7 @@ mod table_options;
 mod tables;
 #[cfg(test)]
 pub(crate) mod testing;
+mod timeline;
 mod transactions;
 pub mod users;
 pub mod voter_change;

@@ -142,24 +142,26 @@ func (x *BackupSource) GetClusterName() string {
 }
 
 type TableRestore struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Source         *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Table          uint32                 `protobuf:"varint,2,opt,name=table,proto3" json:"table,omitempty"`
-	Start          []byte                 `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
-	End            []byte                 `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
-	StartedMs      uint64                 `protobuf:"varint,5,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
-	Test           string                 `protobuf:"bytes,10,opt,name=test,proto3" json:"test,omitempty"`
-	FirstIncrement uint64                 `protobuf:"varint,6,opt,name=first_increment,json=firstIncrement,proto3" json:"first_increment,omitempty"`
-	LastIncrement  uint64                 `protobuf:"varint,7,opt,name=last_increment,json=lastIncrement,proto3" json:"last_increment,omitempty"`
-	UntilMs        uint64                 `protobuf:"varint,8,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	TimeMs         uint64                 `protobuf:"varint,9,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
-	Name           string                 `protobuf:"bytes,11,opt,name=name,proto3" json:"name,omitempty"`
-	To             string                 `protobuf:"bytes,12,opt,name=to,proto3" json:"to,omitempty"`
-	Bytes          uint64                 `protobuf:"varint,13,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Items          *uint64                `protobuf:"varint,14,opt,name=items,proto3,oneof" json:"items,omitempty"`
-	LeftOut        string                 `protobuf:"bytes,15,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Source              *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Table               uint32                 `protobuf:"varint,2,opt,name=table,proto3" json:"table,omitempty"`
+	Start               []byte                 `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
+	End                 []byte                 `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
+	StartedMs           uint64                 `protobuf:"varint,5,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
+	Test                string                 `protobuf:"bytes,10,opt,name=test,proto3" json:"test,omitempty"`
+	FirstIncrement      uint64                 `protobuf:"varint,6,opt,name=first_increment,json=firstIncrement,proto3" json:"first_increment,omitempty"`
+	LastIncrement       uint64                 `protobuf:"varint,7,opt,name=last_increment,json=lastIncrement,proto3" json:"last_increment,omitempty"`
+	UntilMs             uint64                 `protobuf:"varint,8,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	TimeMs              uint64                 `protobuf:"varint,9,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	Name                string                 `protobuf:"bytes,11,opt,name=name,proto3" json:"name,omitempty"`
+	To                  string                 `protobuf:"bytes,12,opt,name=to,proto3" json:"to,omitempty"`
+	Bytes               uint64                 `protobuf:"varint,13,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Items               *uint64                `protobuf:"varint,14,opt,name=items,proto3,oneof" json:"items,omitempty"`
+	LeftOut             string                 `protobuf:"bytes,15,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	Identity            uint64                 `protobuf:"fixed64,16,opt,name=identity,proto3" json:"identity,omitempty"`
+	DefinitionIncrement uint64                 `protobuf:"varint,17,opt,name=definition_increment,json=definitionIncrement,proto3" json:"definition_increment,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *TableRestore) Reset() {
@@ -295,6 +297,20 @@ func (x *TableRestore) GetLeftOut() string {
 		return x.LeftOut
 	}
 	return ""
+}
+
+func (x *TableRestore) GetIdentity() uint64 {
+	if x != nil {
+		return x.Identity
+	}
+	return 0
+}
+
+func (x *TableRestore) GetDefinitionIncrement() uint64 {
+	if x != nil {
+		return x.DefinitionIncrement
+	}
+	return 0
 }
 
 type Addresses struct {
@@ -549,6 +565,8 @@ type TableEntry struct {
 	MinPartitions    uint32                 `protobuf:"varint,21,opt,name=min_partitions,json=minPartitions,proto3" json:"min_partitions,omitempty"`
 	MaxPartitions    uint32                 `protobuf:"varint,22,opt,name=max_partitions,json=maxPartitions,proto3" json:"max_partitions,omitempty"`
 	Transactions     Transactions           `protobuf:"varint,24,opt,name=transactions,proto3,enum=trilith.v1.Transactions" json:"transactions,omitempty"`
+	Identity         uint64                 `protobuf:"fixed64,25,opt,name=identity,proto3" json:"identity,omitempty"`
+	AlteredMs        uint64                 `protobuf:"varint,26,opt,name=altered_ms,json=alteredMs,proto3" json:"altered_ms,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -679,6 +697,20 @@ func (x *TableEntry) GetTransactions() Transactions {
 		return x.Transactions
 	}
 	return Transactions_ONE_SLOT
+}
+
+func (x *TableEntry) GetIdentity() uint64 {
+	if x != nil {
+		return x.Identity
+	}
+	return 0
+}
+
+func (x *TableEntry) GetAlteredMs() uint64 {
+	if x != nil {
+		return x.AlteredMs
+	}
+	return 0
 }
 
 type MapResponse struct {
@@ -1223,7 +1255,7 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x16\n" +
 	"\x06backup\x18\x03 \x01(\tR\x06backup\x12!\n" +
-	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\"\xaf\x03\n" +
+	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\"\xfe\x03\n" +
 	"\fTableRestore\x120\n" +
 	"\x06source\x18\x01 \x01(\v2\x18.trilith.v1.BackupSourceR\x06source\x12\x14\n" +
 	"\x05table\x18\x02 \x01(\rR\x05table\x12\x14\n" +
@@ -1241,7 +1273,9 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x02to\x18\f \x01(\tR\x02to\x12\x14\n" +
 	"\x05bytes\x18\r \x01(\x04R\x05bytes\x12\x19\n" +
 	"\x05items\x18\x0e \x01(\x04H\x00R\x05items\x88\x01\x01\x12\x19\n" +
-	"\bleft_out\x18\x0f \x01(\tR\aleftOutB\b\n" +
+	"\bleft_out\x18\x0f \x01(\tR\aleftOut\x12\x1a\n" +
+	"\bidentity\x18\x10 \x01(\x06R\bidentity\x121\n" +
+	"\x14definition_increment\x18\x11 \x01(\x04R\x13definitionIncrementB\b\n" +
 	"\x06_items\"\x96\x01\n" +
 	"\tAddresses\x12\x12\n" +
 	"\x04grpc\x18\x01 \x01(\tR\x04grpc\x12\x12\n" +
@@ -1262,7 +1296,7 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\t \x01(\x04R\x10memoryLimitBytes\"\"\n" +
 	"\n" +
 	"MapRequest\x12\x14\n" +
-	"\x05watch\x18\x01 \x01(\bR\x05watch\"\xa2\x04\n" +
+	"\x05watch\x18\x01 \x01(\bR\x05watch\"\xdd\x04\n" +
 	"\n" +
 	"TableEntry\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x12\n" +
@@ -1280,7 +1314,10 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\brestored\x18\x17 \x01(\v2\x18.trilith.v1.TableRestoreR\brestored\x12%\n" +
 	"\x0emin_partitions\x18\x15 \x01(\rR\rminPartitions\x12%\n" +
 	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\x12<\n" +
-	"\ftransactions\x18\x18 \x01(\x0e2\x18.trilith.v1.TransactionsR\ftransactions\"\x89\x02\n" +
+	"\ftransactions\x18\x18 \x01(\x0e2\x18.trilith.v1.TransactionsR\ftransactions\x12\x1a\n" +
+	"\bidentity\x18\x19 \x01(\x06R\bidentity\x12\x1d\n" +
+	"\n" +
+	"altered_ms\x18\x1a \x01(\x04R\talteredMs\"\x89\x02\n" +
 	"\vMapResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +

@@ -1,6 +1,6 @@
 use object_store::memory::InMemory;
 use placement::ClusterId;
-use proto::v1::{BackupFile, BackupMark, HistorySettings, SavedHistory, TableSettings};
+use proto::v1::{BackupFile, BackupMark, HistorySettings, SavedHistory, TableSettings, TimelinePosition};
 
 use super::*;
 use crate::increments::{changes_file, changes_path};
@@ -29,6 +29,9 @@ struct History {
     second: u64,
     increments: u64,
     complete_after: u64,
+    timeline: u64,
+    /// How many revisions the partitions have lost.
+    lost_revisions: u64,
 }
 
 impl History {
@@ -41,6 +44,8 @@ impl History {
             second: 0,
             increments: 0,
             complete_after: 0,
+            timeline: 0,
+            lost_revisions: 0,
         }
     }
 
@@ -72,8 +77,8 @@ impl History {
                     first_bucket,
                     last_bucket,
                     complete_after: self.complete_after,
-                    previous_revision: self.second - 10,
-                    revision: self.second,
+                    previous_revision: self.second - self.lost_revisions - 10,
+                    revision: self.second - self.lost_revisions,
                     clock_ms: started_ms + 1,
                     ..SavedHistory::default()
                 })
@@ -81,8 +86,9 @@ impl History {
             let number = self.increments;
             let saved = saved.collect();
             let tables = self.tables.clone();
+            let position = Some(TimelinePosition { timeline: self.timeline, sequence: number });
             let increment =
-                BackupIncrement { number, started_ms, saved, tables, ..BackupIncrement::default() };
+                BackupIncrement { number, started_ms, saved, tables, position, ..BackupIncrement::default() };
             self.catalog.add_increment(&increment).await.unwrap();
         }
         self
@@ -91,12 +97,13 @@ impl History {
     async fn back_up(&mut self) -> &mut Self {
         let id = backup_id(self.second);
         let moment_ms = START_MS + self.second * 1_000;
+        let timeline = self.timeline;
         let mut tables = Vec::new();
         for entry in &self.tables {
             let path = Catalog::data_path(&id, entry.table, 0, 7);
             self.catalog.store().create(&path, Vec::new()).await.unwrap();
             let table = entry.table;
-            let revision = self.second;
+            let revision = self.second - self.lost_revisions;
             let file = BackupFile {
                 path,
                 table,
@@ -106,11 +113,11 @@ impl History {
                 items: 5,
                 ..BackupFile::default()
             };
-            tables.push(BackupTable { entry: Some(entry.clone()), files: vec![file] });
+            tables.push(BackupTable { entry: Some(entry.clone()), files: vec![file], timeline });
         }
         let source = Some(self.catalog.source(String::new(), &id));
         self.catalog
-            .finish(&BackupManifest { source, moment_ms, tables, ..BackupManifest::default() })
+            .finish(&BackupManifest { source, moment_ms, tables, timeline, ..BackupManifest::default() })
             .await
             .unwrap();
         self
@@ -232,7 +239,7 @@ async fn an_earlier_backup_replaces_a_damaged_one_only_with_all_changes() {
             let history = History::with_two_backups().await;
             damage(&history).await;
             assert_eq!(history.plan("", "").await, Ok([100, 11, 60, 600]));
-            let inventory = history.inventory().await;
+            let mut inventory = history.inventory().await;
             assert!(inventory.expired("last=1".parse().unwrap(), u64::MAX).await.unwrap().is_empty());
 
             let mut history = History::new();
@@ -291,10 +298,97 @@ async fn increments_are_deleted_with_the_last_backup_that_needs_them() {
     assert_eq!(catalog.increments().await.unwrap(), Some(59..=60), "the next one must be number 61");
 }
 
+#[tokio::test]
+async fn the_changes_of_two_timelines_are_never_mixed() {
+    let mut history = History::with_two_backups().await;
+    history.mark("old", 55).await.unwrap();
+    (history.timeline, history.lost_revisions) = (1, 400);
+    history.tables[1].name = "renamed".to_owned();
+    history.run_until(1_100).await;
+    assert_eq!(history.plan("", "").await, Ok([500, 51, 60, 600]));
+    let cluster = history.inventory().await.plan_cluster("", "").await.unwrap();
+    assert_eq!((cluster.metadata.increment, cluster.tables[1].entry.name.as_str()), (60, "other"));
+    assert!(cluster.tables[0].restore.left_out.contains("was set back"));
+    history.assert_error(&time(1_050_000), "the cluster was set back before then").await;
+
+    (history.timeline, history.lost_revisions) = (2, 1_000);
+    history.run_until(1_200).await.back_up().await.run_until(1_250).await;
+    assert_eq!(history.plan("", "").await, Ok([1_200, 121, 125, 1_250]));
+    assert_eq!(history.plan("", "old").await, Ok([500, 51, 55, 550]));
+    assert_eq!(history.plan("", &time(595_000)).await, Ok([500, 51, 60, 595]));
+}
+
+#[tokio::test]
+async fn a_table_with_the_id_and_name_of_a_lost_one_is_another_table() {
+    let mut history = History::with_two_backups().await;
+    history.tables[0].identity = 7;
+    history.run_until(700).await;
+    assert_eq!(history.plan("", "").await, Ok([500, 51, 60, 600]));
+    history.back_up().await;
+    history.assert_error("", "several tables had the name").await;
+    assert_eq!(history.plan(&backup_id(500), LATEST).await, Ok([500, 51, 60, 600]));
+}
+
+#[tokio::test]
+async fn a_restore_to_a_time_has_the_definition_of_that_time() {
+    let mut history = History::with_two_backups().await;
+    for second in [605, 615] {
+        (history.tables[0].default_ttl_ms, history.tables[0].altered_ms) =
+            (second, START_MS + second * 1_000);
+        history.run_until(second + 5).await;
+    }
+    for (after_ms, ttl_ms) in [(500_001, 0), (604_999, 0), (605_000, 605), (614_999, 605), (615_000, 615)] {
+        let mut inventory = history.inventory().await;
+        let plan = inventory.plan_table("orders", "", &time(after_ms)).await.unwrap();
+        assert_eq!(plan.entry.default_ttl_ms, ttl_ms, "{after_ms}");
+        let cluster = inventory.plan_cluster("", &time(after_ms)).await.unwrap();
+        assert_eq!(inventory.entry(&cluster.tables[0].restore).await.unwrap(), plan.entry, "{after_ms}");
+    }
+}
+
+#[tokio::test]
+async fn a_mark_after_a_gap_needs_a_backup_and_keeps_it() {
+    const DAY: u64 = 86_400;
+    let check = async |history: &History| {
+        let marked = Arc::new(history.catalog.increment(history.increments).await.unwrap());
+        history.inventory().await.check_mark("mark", marked).await
+    };
+    let expired = async |history: &History, keep: &str| {
+        history.inventory().await.expired(keep.parse().unwrap(), u64::MAX).await.unwrap()
+    };
+    let mut history = History::new();
+    history.run_until(100).await.back_up().await.run_until(110).await;
+    check(&history).await.unwrap();
+    (history.second, history.complete_after) = (DAY, DAY);
+    history.run_until(DAY + 10).await;
+    assert!(matches!(check(&history).await, Err(BackupError::NotRestorable(_))));
+    history.back_up().await.run_until(DAY + 20).await.back_up().await.run_until(DAY + 30).await;
+    check(&history).await.unwrap();
+
+    let mark =
+        BackupMark { name: "mark".to_owned(), increment: 14, started_ms: START_MS + (DAY + 30) * 1_000 };
+    history.run_until(DAY + 40).await.back_up().await;
+    assert_eq!(expired(&history, "daily=2").await, [DAY + 20, DAY + 10].map(backup_id));
+    history.catalog.add_mark(&mark).await.unwrap();
+    assert_eq!(expired(&history, "daily=2").await, [backup_id(DAY + 10)]);
+    assert_eq!(expired(&history, "last=1").await.len(), 3, "the mark is before the oldest backup");
+}
+
+#[tokio::test]
+async fn a_later_backup_with_an_earlier_clock_does_not_hide_a_mark() {
+    let history = History::with_two_backups().await;
+    history.mark("mark", 60).await.unwrap();
+    let mut later = history.catalog.manifest(&backup_id(500)).await.unwrap();
+    later.source = Some(history.catalog.source(String::new(), &backup_id(600)));
+    (later.tables[0].files[0].revision, later.tables[0].files[0].clock_ms) = (601, START_MS + 600_000);
+    history.catalog.finish(&later).await.unwrap();
+    assert_eq!(history.plan("", "mark").await, Ok([500, 51, 60, 600]));
+}
+
 #[test]
 fn a_backup_with_several_moments_reports_the_earliest() {
     let files = [1_000, 4_000].map(|clock_ms| BackupFile { clock_ms, ..BackupFile::default() });
-    let table = BackupTable { entry: None, files: files.into() };
+    let table = BackupTable { entry: None, files: files.into(), timeline: 0 };
     let chain = Chain { first: None, last: None, end: ChainEnd::NotContinuous };
     let target = Target { to: LATEST.to_owned(), time_ms: None, mark: None };
     let plan = TablePlan::new(&BackupManifest::default(), &table, &chain, &target);

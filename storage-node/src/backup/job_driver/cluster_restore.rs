@@ -125,7 +125,7 @@ async fn read_definitions(
     let mut inventory = Inventory::read(catalog).await?;
     let mut entries = Vec::new();
     for table in job.tables.iter().filter(|table| table.started_ms == 0) {
-        entries.push(inventory.entry(table, &metadata).await?);
+        entries.push(inventory.entry(table).await?);
     }
     Ok((metadata, entries))
 }

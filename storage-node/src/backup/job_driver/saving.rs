@@ -1,5 +1,6 @@
 //! A backup: takes the moment, asks the nodes for missing buckets, and writes the manifest.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -21,8 +22,7 @@ use crate::control::meta_leader::ClusterView;
 use crate::seams::clock;
 use crate::seams::simulation::{self, Rule};
 
-/// How often a common moment of all partitions is tried. Then partitions without it get their own.
-const MOMENT_ATTEMPTS: u32 = 3;
+/// The pause between two attempts to take a common moment. After the last one, partitions get their own.
 const MOMENT_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A shared folder may show new files late. After this time, a missing file is lost.
@@ -94,14 +94,20 @@ impl JobDriver {
             draft => draft?,
         };
         let draft = match draft {
-            Some(draft) => draft,
+            Some(draft) => {
+                Box::pin(self.increments.begin_new_tables()).await?;
+                if is_set_back(&draft, &*self.meta.state().await?) {
+                    return Ok(ControlFlow::Break("the cluster was set back during the backup".to_owned()));
+                }
+                draft
+            }
             None => {
                 let draft = self.take_moment(job, &catalog).await?;
                 self.check_is_current(job).await?;
                 catalog.begin(&draft).await?
             }
         };
-        let previous = Box::pin(previous_backup(&catalog, &job.id)).await?;
+        let previous = Box::pin(previous_backup(&catalog, &draft)).await?;
         let files = catalog.data_files(&job.id).await?;
         Ok(ControlFlow::Continue(Backup {
             id: job.id.clone(),
@@ -118,15 +124,14 @@ impl JobDriver {
 
     /// Pins the state of all nodes at one moment, if possible, and returns the draft of the manifest.
     async fn take_moment(&self, job: &BackupJob, catalog: &Catalog) -> Result<BackupManifest, Problem> {
-        let mut attempt = 1;
-        loop {
-            let is_last = attempt == MOMENT_ATTEMPTS;
+        for (attempt, hold) in (1..).zip(moment::HOLDS) {
+            let is_last = attempt == moment::HOLDS.len();
             let begun = Box::pin(self.increments.begin_new_tables()).await?;
             let state = self.meta.state().await?;
             let moment_ms = self.now_ms(&state, job);
             let moment = moment_id(&job.id, moment_ms);
             let is_enough = |held: &[BucketRun]| is_last || covers_all(&tables_of(&state), held);
-            let pinned = moment::take(&self.meta, &self.node_calls, &moment, is_enough).await;
+            let pinned = moment::take(&self.meta, &self.node_calls, &moment, hold, is_enough).await;
             if let Some(pinned) = pinned {
                 // Tables that were created meanwhile belong to the moment too.
                 let state = self.meta.state().await?;
@@ -136,7 +141,7 @@ impl JobDriver {
                     tables.iter().any(|table| is_continuous(table) && !begun.contains(&table.table));
                 if is_last || is_complete && !has_new_table {
                     tracing::info!(job = job.id, attempt, is_complete, "the moment of a backup is taken");
-                    let table = |entry| BackupTable { entry: Some(entry), files: Vec::new() };
+                    let table = |entry| BackupTable { entry: Some(entry), ..BackupTable::default() };
                     return Ok(BackupManifest {
                         source: Some(catalog.source(String::new(), &job.id)),
                         cluster_version: state.cluster_version(),
@@ -147,12 +152,13 @@ impl JobDriver {
                         users: state.users_message(),
                         cluster_name: self.stores.config().backup_name.clone().unwrap_or_default(),
                         meta_revision: state.map().revision.0,
+                        timeline: state.timeline_position().timeline,
                     });
                 }
             }
-            attempt += 1;
             tokio::time::sleep(MOMENT_INTERVAL).await;
         }
+        Err(Problem("the moment of the backup cannot be taken".to_owned()))
     }
 
     /// Asks all nodes for the missing buckets, and collects complete files.
@@ -287,15 +293,31 @@ impl Backup {
     }
 }
 
-/// The newest complete backup before this one. Empty: there is none, it is damaged, or it has another key.
-async fn previous_backup(catalog: &Catalog, id: &str) -> Result<String, BackupError> {
+/// Whether a draft is from a history that the metadata has lost.
+fn is_set_back(draft: &BackupManifest, state: &MetaState) -> bool {
+    draft.timeline != state.timeline_position().timeline || has_reused_id(draft, &tables_of(state))
+}
+
+/// Whether one of some tables has the id of another table in a backup.
+fn has_reused_id<'a>(backup: &BackupManifest, tables: impl IntoIterator<Item = &'a TableEntry>) -> bool {
+    let saved = backup.tables.iter().filter_map(|table| table.entry.as_ref());
+    let saved: BTreeMap<u32, &TableEntry> = saved.map(|entry| (entry.table, entry)).collect();
+    tables.into_iter().any(|table| saved.get(&table.table).is_some_and(|saved| !saved.is_same_table(table)))
+}
+
+/// The newest complete backup before this one. Empty: there is none, it is damaged, it has another key, or the
+/// cluster was set back since.
+async fn previous_backup(catalog: &Catalog, draft: &BackupManifest) -> Result<String, BackupError> {
+    let id = draft.source.as_ref().map_or("", |source| source.backup.as_str());
     let mut inventory = Inventory::read(&catalog.with_current_key()).await?;
     // If the clock was wrong, an earlier backup can have a later id.
     let previous = inventory.ids().iter().find(|other| other.as_str() < id).cloned();
     let Some(previous) = previous else { return Ok(String::new()) };
     let is_usable = inventory.manifest(&previous).await?.is_ok_and(|manifest| {
-        inventory.damage_in(&manifest.tables).is_none()
-            || !simulation::is_enabled(Rule::DamagedFilesAreSavedAgain)
+        let is_intact = inventory.damage_in(&manifest.tables).is_none()
+            || !simulation::is_enabled(Rule::DamagedFilesAreSavedAgain);
+        let tables = draft.tables.iter().filter_map(|table| table.entry.as_ref());
+        is_intact && manifest.timeline == draft.timeline && !has_reused_id(&manifest, tables)
     });
     Ok(if is_usable { previous } else { String::new() })
 }
@@ -340,9 +362,33 @@ mod tests {
             let source = Some(open().source(String::new(), id));
             open().finish(&BackupManifest { source, ..BackupManifest::default() }).await.unwrap();
         }
+        let source = Some(open().source(String::new(), second));
+        let second = &BackupManifest { source, ..BackupManifest::default() };
         assert_eq!(previous_backup(&open(), second).await.unwrap(), first, "the other one has a wrong clock");
         std::fs::write(credentials.path().join("encryption_key"), "0a".repeat(32) + "\nnone").unwrap();
         assert_eq!(previous_backup(&open(), second).await.unwrap(), "");
+    }
+
+    #[tokio::test]
+    async fn files_from_before_a_set_back_are_not_used() {
+        let folder = tempfile::tempdir().unwrap();
+        let url: StoreUrl = format!("file://{}", folder.path().display()).parse().unwrap();
+        let catalog =
+            Catalog::new(Store::open(&url, None).unwrap(), ClusterId::from_bytes(&[5; 16]).unwrap());
+        let manifest = |id, timeline, identity| {
+            let entry = Some(TableEntry { table: 1, identity, ..TableEntry::default() });
+            let tables = vec![BackupTable { entry, ..BackupTable::default() }];
+            let source = Some(catalog.source(String::new(), id));
+            BackupManifest { source, tables, timeline, ..BackupManifest::default() }
+        };
+        let [first, second, _] = BACKUPS;
+        catalog.finish(&manifest(first, 0, 7)).await.unwrap();
+        for (timeline, identity, previous) in [(0, 7, first), (1, 7, ""), (0, 8, "")] {
+            assert_eq!(
+                previous_backup(&catalog, &manifest(second, timeline, identity)).await.unwrap(),
+                previous
+            );
+        }
     }
 
     #[test]

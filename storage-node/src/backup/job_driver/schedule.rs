@@ -110,8 +110,8 @@ impl JobDriver {
     /// again.
     pub(super) async fn delete_expired(&self, job: &BackupJob, catalog: &Catalog) {
         let deletion = async {
-            let inventory = Inventory::read(catalog).await?;
-            let mut expired = match self.stores.config().backup_keep {
+            let mut inventory = Inventory::read(catalog).await?;
+            let expired = match self.stores.config().backup_keep {
                 Some(keep) => inventory.expired(keep, job.started_ms).await?,
                 None => Vec::new(),
             };
@@ -121,6 +121,7 @@ impl JobDriver {
             let fence = async {
                 self.check_is_current(job).await?;
                 let state = self.meta.state().await?;
+                let mut expired: Vec<&str> = expired.iter().map(String::as_str).collect();
                 expired.retain(|id| restored_from(&state, id).is_none() && !is_tested(&state, id));
                 tracing::info!(?expired, "old and failed backups are deleted");
                 Ok::<_, Problem>(expired)

@@ -1,11 +1,12 @@
 //! Whether the newest state can be restored, and when an automatic backup starts if it cannot.
 
 use backup_store::id;
-use backup_store::increments::{continues, follows, is_continuous};
+use backup_store::increments::{continues, follows, is_continuous, timeline_of};
 use proto::v1::backup_job::Kind;
 use proto::v1::{BackupIncrement, BackupJob, BackupManifest, BackupTable, TableEntry};
 
-/// The minimum time between two automatic backups, unless a table has none yet.
+/// The minimum time between two automatic backups, unless a table has none yet, the cluster was set back, or
+/// a mark waits.
 const MIN_BACKUP_INTERVAL_MS: u64 = 60_000;
 /// The same after a failed backup, which can leave many files in the store.
 const FAILED_BACKUP_INTERVAL_MS: u64 = 600_000;
@@ -18,6 +19,8 @@ pub struct Coverage<'a> {
     /// The newest backup. Empty: there is none, or it cannot be read.
     pub backup: &'a BackupManifest,
     pub is_damaged: bool,
+    /// Whether a mark waits for a backup.
+    pub is_awaited: bool,
     pub last_increment: &'a BackupIncrement,
 }
 
@@ -43,9 +46,12 @@ impl Coverage<'_> {
         let cause = self.cause()?;
         let Some(job) = job else { return Some(cause) };
         let is_newest = self.backup.source.as_ref().is_some_and(|source| source.backup == job.id);
+        let is_set_back =
+            self.backup.source.is_some() && self.backup.timeline < timeline_of(self.last_increment);
         let interval_ms = match &job.source {
             Some(source) if source.store != store => 0,
             _ if job.kind() == Kind::Backup && !job.failure.is_empty() => FAILED_BACKUP_INTERVAL_MS,
+            _ if self.is_awaited || is_set_back => 0,
             _ if id::is_automatic(&job.id) && !(cause == Cause::MissingTable && is_newest) => {
                 MIN_BACKUP_INTERVAL_MS
             }
@@ -76,13 +82,13 @@ pub fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
 
 /// A table in a backup, if it had continuous backup then.
 pub fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
-    let is_same = |entry: &TableEntry| entry.table == table.table && is_continuous(entry);
+    let is_same = |entry: &TableEntry| entry.is_same_table(table) && is_continuous(entry);
     backup.tables.iter().find(|saved| saved.entry.as_ref().is_some_and(is_same))
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{BackupSource, SavedHistory};
+    use proto::v1::{BackupSource, SavedHistory, TimelinePosition};
 
     use super::*;
 
@@ -94,9 +100,13 @@ mod tests {
         let backup = &BackupManifest { source: source.clone(), ..BackupManifest::default() };
         let saved = vec![SavedHistory { clock_ms: 1, ..SavedHistory::default() }];
         let last_increment = &BackupIncrement { saved, ..BackupIncrement::default() };
-        let intact = Coverage { tables: &[], backup, is_damaged: false, last_increment };
+        let intact = Coverage { tables: &[], backup, is_damaged: false, is_awaited: false, last_increment };
         let damaged = Coverage { is_damaged: true, ..intact };
         let new_table = Coverage { tables: &[TableEntry::default()], ..intact };
+        let awaited = Coverage { is_awaited: true, ..damaged };
+        let position = Some(TimelinePosition { timeline: 1, sequence: 1 });
+        let set_back =
+            Coverage { last_increment: &BackupIncrement { position, ..last_increment.clone() }, ..damaged };
         let ended = BackupJob { id, source, ended_ms: 1_000, ..BackupJob::default() };
         let running = BackupJob { ended_ms: 0, ..ended.clone() };
         let failed = BackupJob { failure: "timeout".to_owned(), ..ended.clone() };
@@ -104,6 +114,9 @@ mod tests {
             (&intact, "a", &ended, 999, None),
             (&damaged, "a", &ended, 60, None),
             (&damaged, "a", &ended, 61, Some(Cause::Damage)),
+            (&awaited, "a", &ended, 1, Some(Cause::Damage)),
+            (&awaited, "a", &failed, 1, None),
+            (&set_back, "a", &ended, 1, Some(Cause::Damage)),
             (&damaged, "a", &running, 999, None),
             (&new_table, "a", &ended, 1, Some(Cause::MissingTable)),
             (&new_table, "a", &failed, 600, None),

@@ -67,6 +67,7 @@ impl Collection {
         let tables = self.tables.values().map(|entry| BackupTable {
             entry: Some(entry.clone()),
             files: files_of(entry.table).map(|(_, file)| file.clone()).collect(),
+            timeline: draft.timeline,
         });
         let mut moments = self.files.values().map(|file| &file.moment);
         let first = moments.next();
@@ -158,7 +159,7 @@ mod tests {
     fn draft() -> BackupManifest {
         let table = |(table, buckets)| BackupTable {
             entry: Some(TableEntry { table, buckets, ..TableEntry::default() }),
-            files: Vec::new(),
+            ..BackupTable::default()
         };
         BackupManifest { tables: [(1, 8), (2, 4)].map(table).to_vec(), ..BackupManifest::default() }
     }

@@ -70,7 +70,7 @@ pub fn tables<'a>(
         let existing = table_named(state, &table.name).map(|entry| entry.restore.or(entry.restored));
         if existing.is_none() && table.started_ms == 0 {
             is_complete = false;
-            let Some(saved) = entries.iter().find(|entry| entry.table == table.table) else { continue };
+            let Some(saved) = entries.iter().find(|entry| entry.is_source_of(table)) else { continue };
             if can_wait && saved.replicas > state.serving_nodes().count() as u32 {
                 tables.problem =
                     format!("table {name} has {} replicas: waiting for more nodes", saved.replicas);

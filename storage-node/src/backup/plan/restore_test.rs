@@ -109,7 +109,7 @@ mod tests {
     fn a_test_continues_with_the_table_that_it_was_working_on() {
         let saved = |table| BackupTable {
             entry: Some(TableEntry { table, ..TableEntry::default() }),
-            files: Vec::new(),
+            ..BackupTable::default()
         };
         let hidden = |table| {
             let restore = Some(TableRestore { table, ..TableRestore::default() });

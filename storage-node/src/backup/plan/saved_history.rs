@@ -10,6 +10,8 @@ pub struct NewIncrement {
     increment: BackupIncrement,
     /// The buckets in the responses.
     added: Vec<BucketRun>,
+    /// Whether a node has left changes for the next increment.
+    pub has_backlog: bool,
 }
 
 impl NewIncrement {
@@ -17,7 +19,10 @@ impl NewIncrement {
     pub fn new(last: &BackupIncrement, started_ms: u64, buckets: &[BucketRun]) -> Self {
         let known: Vec<BucketRun> = last.saved.iter().map(bucket_run).collect();
         let kept = last.saved.iter().flat_map(|run| parts_of(run, common(&[bucket_run(run)], buckets)));
+        // A table that the last increment lists had no continuous backup then.
+        let is_listed = |run: &BucketRun| last.tables.iter().any(|entry| entry.table == run.table);
         let new = without(buckets, &known).into_iter().map(|run| SavedHistory {
+            interrupted_ms: if is_listed(&run) { last.started_ms } else { 0 },
             table: run.table,
             first_bucket: run.first_bucket,
             last_bucket: run.last_bucket,
@@ -29,7 +34,7 @@ impl NewIncrement {
             saved: joined(kept.map(|run| SavedHistory { previous_revision: run.revision, ..run }).chain(new)),
             ..BackupIncrement::default()
         };
-        Self { increment, added: Vec::new() }
+        Self { increment, added: Vec::new(), has_backlog: false }
     }
 
     /// The increment, as far as it is known.
@@ -49,6 +54,7 @@ impl NewIncrement {
         self.increment.saved = joined(others.chain(response.saved));
         self.increment.files.extend(response.files);
         self.added.extend(runs);
+        self.has_backlog |= response.has_backlog;
     }
 
     /// Whether the nodes have responded for all buckets.
@@ -91,7 +97,7 @@ fn joined(runs: impl Iterator<Item = SavedHistory>) -> Vec<SavedHistory> {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::BackupFile;
+    use proto::v1::{BackupFile, TableEntry};
 
     use super::*;
 
@@ -100,7 +106,7 @@ mod tests {
     }
 
     fn response(saved: &[SavedHistory]) -> SaveChangesResponse {
-        SaveChangesResponse { saved: saved.to_vec(), files: vec![BackupFile::default()] }
+        SaveChangesResponse { saved: saved.to_vec(), files: vec![BackupFile::default()], has_backlog: false }
     }
 
     #[test]
@@ -127,5 +133,13 @@ mod tests {
         let other = [BucketRun { table: 2, first_bucket: 0, last_bucket: 1 }];
         let other = NewIncrement::new(merged.get(), 7, &other);
         assert_eq!(other.get().saved, [SavedHistory { table: 2, ..saved(0, 1, 0) }]);
+    }
+
+    #[test]
+    fn no_backup_is_continued_over_a_time_without_continuous_backup() {
+        let tables = vec![TableEntry { table: 1, ..TableEntry::default() }];
+        let off = BackupIncrement { started_ms: 5, tables, ..BackupIncrement::default() };
+        let on = NewIncrement::new(&off, 9, &[BucketRun { table: 1, first_bucket: 0, last_bucket: 7 }]);
+        assert_eq!(on.get().saved, [SavedHistory { interrupted_ms: 5, ..saved(0, 7, 0) }]);
     }
 }

@@ -4,7 +4,8 @@
 //!   confirm the leaders, pin the state ─▶ for each table: read a page of history ─▶ encode ─▶ upload ─▶ …
 //! ```
 //!
-//! Writes never wait for this. The rate is not limited: the history would only grow.
+//! Writes never wait for this. The rate is not limited: the history would only grow. A slow store gets
+//! smaller increments: see [`super::budget`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +20,8 @@ use proto::v1::{
 };
 use state_machine::incremental::UnsavedChanges;
 use state_machine::partition::Descriptor;
-use tokio::time::Instant;
 
+use super::budget::{SaveAttempt, SaveBudget};
 use super::node_backup::SaveError;
 use super::partition::PinnedPartition;
 use super::{Saver, unreadable};
@@ -36,10 +37,18 @@ const MAX_SAVE_TIME: Duration = Duration::from_secs(5);
 const SIMULATED_INCREMENTS_PER_CUT: u64 = 2;
 const SIMULATED_PAGES_PER_CUT: u64 = 16;
 
+/// What a node remembers for the next increment.
+#[derive(Debug, Default)]
+pub(super) struct NextChanges {
+    /// The start of the first partition for which there was no time. None: there was time for all.
+    first: Option<(TableId, Bucket)>,
+    budget: SaveBudget,
+}
+
 impl Saver {
     /// Saves the changes of the partitions that this node leads, and returns how far they are saved now.
     pub async fn save_changes(&self, request: SaveChangesRequest) -> Result<SaveChangesResponse, Failure> {
-        let Ok(mut next) = self.next_changes.try_lock() else {
+        let Ok(mut next_changes) = self.next_changes.try_lock() else {
             return Err(Failure::new(Reason::BackupNotReady, "the previous changes are still being saved"));
         };
         let SaveChangesRequest { destination, path, saved, moment, key_id } = request;
@@ -56,12 +65,14 @@ impl Saver {
         let is_wanted = |table: TableId| saved.iter().any(|run| run.table == table.0);
         let (mut partitions, deadline) = match moment.is_empty() {
             true => (self.pin_changed(is_wanted).await?, Some(clock::now() + MAX_SAVE_TIME)),
-            // All changes until this moment belong to the increment.
+            // A mark needs all changes until this moment.
             false => (self.state.lock().take_pinned(&moment), None),
         };
         partitions.retain(|partition| is_wanted(partition.table));
         partitions.sort_by_key(start_of);
         // A partition with many changes must not delay the same others each time.
+        let NextChanges { first: next, budget } = &mut *next_changes;
+        let mut attempt = budget.begin(deadline);
         let first = next.take();
         let earlier = partitions.partition_point(|partition| Some(start_of(partition)) < first);
         partitions.rotate_left(earlier);
@@ -71,11 +82,13 @@ impl Saver {
             one.table == other.table && one.buckets.first < other.buckets.first
         };
         for partitions in partitions.chunk_by(is_same_file) {
-            let table = save_table(&catalog, &path, partitions, &saved, deadline, &mut next).await;
-            let (now_saved, file) = table.map_err(not_saved)?;
-            response.saved.extend(now_saved);
-            response.files.extend(file);
+            let table = save_table(&catalog, &path, partitions, &saved, &mut attempt, next).await;
+            let table = table.map_err(not_saved)?;
+            response.saved.extend(table.saved);
+            response.files.extend(table.files);
+            response.has_backlog |= table.has_backlog;
         }
+        attempt.has_succeeded = true;
         Ok(response)
     }
 
@@ -123,11 +136,12 @@ async fn save_table(
     path: &str,
     partitions: &[PinnedPartition],
     saved: &Arc<[SavedHistory]>,
-    deadline: Option<Instant>,
+    attempt: &mut SaveAttempt<'_>,
     next: &mut Option<(TableId, Bucket)>,
-) -> Result<(Vec<SavedHistory>, Option<BackupFile>), SaveError> {
+) -> Result<SaveChangesResponse, SaveError> {
+    let mut response = SaveChangesResponse::default();
     let (Some(first), Some(last)) = (partitions.first(), partitions.last()) else {
-        return Ok((Vec::new(), None));
+        return Ok(response);
     };
     let path = increments::changes_file(path, first.table.0, first.buckets.first.0);
     let file = BackupFile {
@@ -139,10 +153,9 @@ async fn save_table(
     };
     let mut encoder = DataFileEncoder::new(catalog.store(), file);
     let mut upload = catalog.store().upload(&path);
-    let mut now_saved = Vec::new();
-    let is_late = || deadline.is_some_and(|deadline| clock::now() >= deadline);
     for partition in partitions {
-        if is_late() {
+        if attempt.is_exhausted() {
+            response.has_backlog = true;
             next.get_or_insert(start_of(partition));
             break;
         }
@@ -153,13 +166,13 @@ async fn save_table(
             UnsavedChanges::new(&*state, group, table, buckets, clock_ms, &saved)
         });
         let mut unsaved = unsaved.await?;
-        let is_cut = deadline.is_some()
+        let is_cut = attempt.has_deadline()
             && simulation::has_backup_backlog()
             && simulation::happens_once_in(SIMULATED_INCREMENTS_PER_CUT);
-        let page_bytes = if is_cut { 1 } else { PAGE_BYTES };
+        let page_bytes = if is_cut { 1 } else { PAGE_BYTES.min(attempt.max_page_bytes()) };
         let mut has_more = true;
         while has_more {
-            if is_late() || is_cut && simulation::happens_once_in(SIMULATED_PAGES_PER_CUT) {
+            if attempt.is_exhausted() || is_cut && simulation::happens_once_in(SIMULATED_PAGES_PER_CUT) {
                 if !simulation::is_enabled(Rule::IncrementsEndBetweenEntries) {
                     break;
                 }
@@ -169,25 +182,31 @@ async fn save_table(
             let bucket = partition.buckets.first.0;
             let step = threads::blocking(move || {
                 let page = unsaved.next_page(&*state, page_bytes);
+                let mut bytes = 0;
                 let has_more = page.map(|page| {
-                    page.iter().flatten().for_each(|change| encoder.add(bucket, &as_item(change)));
+                    for item in page.iter().flatten().map(as_item) {
+                        bytes += item.value.len() as u64;
+                        encoder.add(bucket, &item);
+                    }
                     page.is_some()
                 });
-                (unsaved, encoder, has_more)
+                (unsaved, encoder, bytes, has_more)
             });
-            let (returned, encoded, step) = step.await;
+            let (returned, encoded, bytes, step) = step.await;
             (unsaved, encoder, has_more) = (returned, encoded, step?);
+            attempt.bytes += bytes;
             upload.write(encoder.take()).await?;
         }
-        now_saved.extend(unsaved.into_saved());
+        response.has_backlog |= unsaved.has_backlog();
+        response.saved.extend(unsaved.into_saved());
     }
     let (end, file) = encoder.finish();
-    if file.items == 0 {
-        return Ok((now_saved, None));
+    if file.items > 0 {
+        upload.write(end).await?;
+        upload.finish().await?;
+        response.files.push(file);
     }
-    upload.write(end).await?;
-    upload.finish().await?;
-    Ok((now_saved, Some(file)))
+    Ok(response)
 }
 
 fn as_item(change: &BackupChange) -> Item {

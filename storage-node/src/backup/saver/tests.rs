@@ -143,7 +143,7 @@ impl TestNode {
         let entry = TableEntry { name: "orders".to_owned(), table: 1, buckets: 64, ..TableEntry::default() };
         let manifest = BackupManifest {
             source: Some(self.catalog().source(String::new(), BACKUPS[0])),
-            tables: vec![BackupTable { entry: Some(entry), files: files.to_vec() }],
+            tables: vec![BackupTable { entry: Some(entry), files: files.to_vec(), timeline: 0 }],
             ..BackupManifest::default()
         };
         self.catalog().finish(&manifest).await.unwrap();
@@ -377,6 +377,17 @@ async fn a_moment_counts_only_if_writes_were_held_until_the_state_was_pinned() {
     // Otherwise the partitions would count for a moment at which others were pinned long ago.
     assert!(node.hold("moment", 200).await.is_err());
     assert!(node.pin("unknown").await.is_empty());
+    node.host.stop().await;
+}
+
+#[tokio::test]
+async fn a_hold_ends_on_request() {
+    let node = TestNode::start(0).await;
+    assert_eq!(node.hold("moment", 1_000).await.unwrap(), [FIRST_HALF, SECOND_HALF]);
+    node.hold("other", 0).await.unwrap();
+    assert_eq!(node.saver.state.lock().held.len(), 2);
+    node.hold("moment", 0).await.unwrap();
+    assert!(node.pin("moment").await.is_empty());
     node.host.stop().await;
 }
 

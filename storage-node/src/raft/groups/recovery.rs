@@ -1,7 +1,7 @@
 //! A surviving replica that continues without the majority of its group.
 //!
 //! ```text
-//!   stop ─▶ append `SkipVersions`, and a membership with this replica only ─▶ start ─▶ elect itself
+//!   stop ─▶ append `SkipVersions` or `SkipIds`, and a membership with this replica only ─▶ start ─▶ elect itself
 //! ```
 //!
 //! The new leader then commits its whole log, as Raft always does. So a write that was acknowledged,
@@ -17,8 +17,8 @@ use placement::{PartitionId, Revision};
 use prost::Message as _;
 use proto::failure::{self, rejected};
 use proto::v1::{
-    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, Failure, Reason, SkipVersions,
-    command,
+    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, Failure, MetaCommand, Reason,
+    SkipIds, SkipVersions, command, meta_command,
 };
 
 use super::split::CreationGuard;
@@ -30,6 +30,7 @@ use crate::raft::log_store::LogStore;
 use crate::raft::raft_state_machine;
 use crate::raft::type_config::{EntryData, ReplicaLocation};
 use crate::seams::fatal;
+use crate::seams::simulation::{self, Rule};
 
 impl Groups {
     /// Makes this node's replica the only voter of its group.
@@ -116,14 +117,21 @@ impl Groups {
         group.applied().ended().await;
         let applied = raft_state_machine::applied_in(group.group, &*self.parts.engine)?;
         let location = ReplicaLocation { node: self.parts.node };
-        let commands = (group.group != PartitionId::META).then(|| skip_versions((self.parts.stamp)()));
+        let commands = (group.group != PartitionId::META
+            || simulation::is_enabled(Rule::TimelinesAreSeparate))
+        .then(|| skip_lost_numbers(group.group, (self.parts.stamp)()));
         log.append_only_voter(group.replica, location, applied, commands).await?;
         self.start(record, self.restart_guard(self.parts.process_began)).await
     }
 }
 
-/// The entry after which a partition uses no version of a lost write.
-fn skip_versions(time_ms: u64) -> EntryData {
-    let command = Some(command::Command::SkipVersions(SkipVersions { time_ms }));
+/// The entry after which a partition uses no version of a lost write, and the meta group no lost id.
+fn skip_lost_numbers(group: PartitionId, time_ms: u64) -> EntryData {
+    let command = Some(if group == PartitionId::META {
+        let skip = MetaCommand { command: Some(meta_command::Command::SkipIds(SkipIds {})) };
+        command::Command::Meta(skip.encode_to_vec().into())
+    } else {
+        command::Command::SkipVersions(SkipVersions { time_ms })
+    });
     EntryData(CommandBatch { clock_ms: 0, commands: vec![Command { command }] }.encode_to_vec().into())
 }

@@ -86,7 +86,7 @@ impl TestBackup {
         };
         let mut manifest = BackupManifest {
             source: Some(catalog.source(String::new(), BACKUP)),
-            tables: vec![BackupTable { entry: Some(entry), files: Vec::new() }],
+            tables: vec![BackupTable { entry: Some(entry), ..BackupTable::default() }],
             ..BackupManifest::default()
         };
         catalog.begin(&manifest).await.unwrap();

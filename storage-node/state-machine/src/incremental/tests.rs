@@ -452,6 +452,6 @@ fn a_gap_is_noticed() {
     recovered.saved = table.saved;
     recovered.save(false);
     assert_eq!((recovered.saved[0].complete_after, recovered.saved[0].revision), (9, 9));
-    assert_eq!(recovered.saved[0].recovered_ms, recovered.clock_ms, "earlier backups do not fit");
+    assert_eq!(recovered.saved[0].interrupted_ms, recovered.clock_ms, "earlier backups do not fit");
     assert!(recovered.changes.is_empty());
 }

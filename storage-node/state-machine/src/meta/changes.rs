@@ -32,6 +32,11 @@ impl ChangeIndex {
         self.pruned
     }
 
+    /// Gives all watchers with an earlier revision the full map.
+    pub fn reset_watchers(&mut self, revision: Revision) {
+        self.pruned = self.pruned.max(revision);
+    }
+
     /// The revision of the last change of a record.
     pub fn changed_at(&self, key: RecordKey) -> Option<Revision> {
         self.by_key.get(&key).copied()

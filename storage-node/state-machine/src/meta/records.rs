@@ -245,6 +245,7 @@ impl MetaState {
             next_move: self.counters.order,
             next_end: self.counters.end,
             pruned_revision: self.changes.pruned().0,
+            timeline_position: Some(self.timeline_position),
         }
     }
 
@@ -315,6 +316,7 @@ impl MetaState {
             order: head.next_move,
             end: head.next_end,
         };
+        self.timeline_position = head.timeline_position.unwrap_or_default();
         self.changes = ChangeIndex::with_pruned(Revision(head.pruned_revision));
     }
 

@@ -99,9 +99,9 @@ impl MetaState {
 /// Whether two restores ask for the same state. The newest state can have advanced between them.
 pub fn is_same_request(one: &TableRestore, other: &TableRestore) -> bool {
     let request = |restore: &TableRestore| {
-        let TableRestore { source, table, start, end, to, test, .. } = restore.clone();
+        let TableRestore { source, table, identity, start, end, to, test, .. } = restore.clone();
         let BackupSource { cluster, backup, .. } = source.unwrap_or_default();
-        (cluster, to.is_empty().then_some(backup), table, start, end, to, test)
+        (cluster, to.is_empty().then_some(backup), table, identity, start, end, to, test)
     };
     request(one) == request(other)
 }

@@ -15,7 +15,7 @@ use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
     AllocateIds, AllocatedIds, BackupJob, InitCluster, Limit, MetaCommand, MetaDone, MetaResult, NodeEntry,
-    SetClusterVersion, StoredScrub, TableEntry, TokenIssuer, User,
+    SetClusterVersion, StoredScrub, TableEntry, TimelinePosition, TokenIssuer, User,
 };
 
 use super::changes::{ChangeIndex, MAX_LISTED_DROPS};
@@ -58,6 +58,8 @@ pub struct MetaState {
     pub(super) job: Option<BackupJob>,
     /// The running restore test and the last ones, newest first.
     pub(super) restore_tests: Vec<BackupJob>,
+    /// The last increment of continuous backup that was announced.
+    pub(super) timeline_position: TimelinePosition,
     /// The running or last scrub; none: it was never scheduled.
     pub(super) scrub: Option<StoredScrub>,
     /// What happened to the cluster.
@@ -139,6 +141,7 @@ impl Default for MetaState {
             token_issuer: None,
             job: None,
             restore_tests: Vec::new(),
+            timeline_position: TimelinePosition::default(),
             scrub: None,
             events: EventLog::default(),
             // Id 0 is reserved: for tables and partitions it is the meta group, for replicas and
@@ -196,6 +199,8 @@ impl MetaState {
             Command::RecordRecovery(record) => self.record_recovery(record),
             Command::RecordEvents(record) => Ok(self.record_events(record)),
             Command::RecordScrub(scrub) => Ok(self.record_scrub(scrub)),
+            Command::AnnounceIncrement(position) => Ok(self.announce_increment(position)),
+            Command::SkipIds(_) => Ok(self.skip_ids()),
         };
         assert!(Some(self.counters.replica) >= next_replica, "a command lets replica ids be reused");
         let changes = self.take_changes();

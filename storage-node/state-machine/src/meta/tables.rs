@@ -100,6 +100,8 @@ impl MetaState {
         self.tables.insert(
             id,
             TableDetails {
+                identity: create.identity,
+                altered_ms: 0,
                 owner: create.owner.clone(),
                 partitions: u32::from(partitions),
                 wanted_partitions: 0,
@@ -244,6 +246,7 @@ impl MetaState {
                 }
                 details.wanted_partitions = wanted.unwrap_or(details.wanted_partitions);
                 (details.min_partitions, details.max_partitions) = limits;
+                details.altered_ms = self.command_ms;
             }
             self.mark_changed(RecordKey::Table(id));
             self.add_change_events(alter, &had);

@@ -136,6 +136,7 @@ pub fn table(name: &str, partitions: &[&[u8]]) -> Command {
         indexes: Vec::new(),
         max_partitions: 0,
         min_partitions: 0,
+        identity: 0,
         options: None,
     })
 }

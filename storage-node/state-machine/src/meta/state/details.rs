@@ -35,6 +35,10 @@ pub struct NodeDetails {
 /// Table data that placement does not need.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TableDetails {
+    /// A random number, which identifies it in backups.
+    pub identity: u64,
+    /// When it was last altered; 0: never.
+    pub altered_ms: u64,
     /// The owner who declared it; may be empty.
     pub owner: String,
     /// The number of partitions.
@@ -136,6 +140,8 @@ impl NodeDetails {
 impl TableDetails {
     pub(crate) fn of(entry: &TableEntry) -> Self {
         Self {
+            identity: entry.identity,
+            altered_ms: entry.altered_ms,
             owner: entry.owner.clone(),
             partitions: entry.partitions,
             wanted_partitions: entry.wanted_partitions,
@@ -150,6 +156,8 @@ impl TableDetails {
     /// The complete entry of the table.
     pub(crate) fn entry(&self, table: &Table) -> TableEntry {
         TableEntry {
+            identity: self.identity,
+            altered_ms: self.altered_ms,
             wanted_partitions: self.wanted_partitions,
             min_partitions: self.min_partitions,
             max_partitions: self.max_partitions,
