@@ -33,6 +33,8 @@ pub enum StoreFault {
     Unavailable,
     /// Half of the writes take effect, but fail for the client.
     LostResponses,
+    /// Each write has this many bytes per second.
+    Throttled(u64),
 }
 
 impl fmt::Display for StoreFault {
@@ -44,6 +46,7 @@ impl fmt::Display for StoreFault {
             Self::Refused => f.write_str("the backup store refuses all requests"),
             Self::Unavailable => f.write_str("the backup store is often unavailable"),
             Self::LostResponses => f.write_str("responses of the backup store are lost"),
+            Self::Throttled(rate) => write!(f, "the backup store accepts {rate} bytes per second"),
         }
     }
 }
@@ -164,6 +167,10 @@ impl ObjectStore for BackupStore {
         options: PutOptions,
     ) -> Result<PutResult> {
         self.receive().await?;
+        let fault = *self.fault.lock();
+        if let Some(StoreFault::Throttled(rate)) = fault {
+            tokio::time::sleep(Duration::from_millis(1_000 * payload.content_length() as u64 / rate)).await;
+        }
         let result = self.objects_for(location).put_opts(location, payload, options).await;
         self.respond().await?;
         result

@@ -46,6 +46,10 @@ pub enum Bug {
     DamagedFileReused,
     /// The backup of a table that was created again hides the dropped table.
     DroppedTableHidden,
+    /// Backups assume that the metadata is never set back, so they know a table only by its id.
+    TimelinesMixed,
+    /// A mark is confirmed although changes between the last backup and the mark are missing.
+    MarkAfterGap,
     /// The log of a replica is deleted together with its damaged state.
     RepairForgetsLog,
     /// The vote of a replica is deleted together with its damaged state.
@@ -103,6 +107,8 @@ impl Bug {
             Self::RestoreWithoutChanges => Some(Rule::RestoresIncludeChanges),
             Self::DamagedFileReused => Some(Rule::DamagedFilesAreSavedAgain),
             Self::DroppedTableHidden => Some(Rule::AmbiguousRestoresFail),
+            Self::TimelinesMixed => Some(Rule::TimelinesAreSeparate),
+            Self::MarkAfterGap => Some(Rule::MarksAreRestorable),
             Self::RepairFromOldCopy => Some(Rule::CopiesReachTheLog),
             Self::RepairFromDamagedReplica => Some(Rule::CopiesAreFromHealthyReplicas),
             Self::DigestsOfDifferentEntries => Some(Rule::DigestsAreOfOneEntry),
@@ -151,6 +157,11 @@ impl Bug {
     /// Whether only a run of restores shows it.
     pub fn needs_restores(self) -> bool {
         matches!(self, Self::RestoreWithoutChanges | Self::DamagedFileReused | Self::DroppedTableHidden)
+    }
+
+    /// Whether only a run with set-backs shows it.
+    pub fn needs_set_backs(self) -> bool {
+        matches!(self, Self::TimelinesMixed | Self::MarkAfterGap)
     }
 
     /// Whether only a run with damaged data and scrubs shows it.

@@ -26,6 +26,8 @@ use storage_node::seams::runtime::random_between;
 use crate::bugs::{Bug, FalseSync};
 use crate::state_disk::{QuarantinedStates, StateDisk, all_keys};
 
+mod snapshot;
+
 /// An upper bound of the number of groups in a run.
 const MAX_GROUPS: u64 = 64;
 

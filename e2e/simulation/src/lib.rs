@@ -13,6 +13,7 @@
 //!     ├─ damage        damaged and silently changed data, in some runs
 //!     └─ checks        invariants that must always hold
 //!   restores           another kind of run: backups, damage in the store, and lost clusters
+//!   set_backs          a third kind: the metadata is set back, and continuous backup has gaps
 //!   bugs               known bugs that can be injected, to test the simulation
 //! ```
 //!
@@ -45,6 +46,7 @@ mod moments;
 mod network;
 mod panics;
 mod restores;
+mod set_backs;
 mod site;
 mod state_disk;
 mod trace;
@@ -80,6 +82,11 @@ pub fn run_hot_table(seed: u64) -> anyhow::Result<Outcome> {
 /// Runs successive clusters with one backup store, and compares their restores with a model.
 pub fn run_restores(seed: u64, bug: Option<Bug>) -> anyhow::Result<Outcome> {
     run_on_thread(seed, move |folder, trace| world::restores::run(seed, bug, folder, trace))
+}
+
+/// Runs a cluster whose metadata is set back, and compares restores from all its timelines with a model.
+pub fn run_set_backs(seed: u64, bug: Option<Bug>) -> anyhow::Result<Outcome> {
+    run_on_thread(seed, move |folder, trace| world::set_backs::run(seed, bug, folder, trace))
 }
 
 fn run_on_thread(

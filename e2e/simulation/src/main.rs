@@ -32,6 +32,9 @@ struct Arguments {
     /// Simulate backups, damage in their store and lost clusters, instead of faults of nodes.
     #[arg(long)]
     restores: bool,
+    /// Simulate set-backs of the metadata and gaps in continuous backup, instead of faults of nodes.
+    #[arg(long, conflicts_with = "restores")]
+    set_backs: bool,
     /// Inject a known bug.
     #[arg(long)]
     bug: Option<Bug>,
@@ -55,7 +58,12 @@ fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let seed = arguments.seed;
     let started = Instant::now();
     let has_restores = arguments.restores || arguments.bug.is_some_and(Bug::needs_restores);
-    let simulate = if has_restores { simulation::run_restores } else { simulation::run };
+    let has_set_backs = arguments.set_backs || arguments.bug.is_some_and(Bug::needs_set_backs);
+    let simulate = match (has_restores, has_set_backs) {
+        (true, _) => simulation::run_restores,
+        (false, true) => simulation::run_set_backs,
+        (false, false) => simulation::run,
+    };
     let Outcome { error: wrong, lines, checksum: sum } = simulate(seed, arguments.bug)?;
     let took = started.elapsed().as_secs_f64();
     let mut out = std::io::stdout().lock();
@@ -78,7 +86,8 @@ impl Arguments {
     /// The arguments that change a run.
     fn kind_of_run(&self) -> Vec<String> {
         let bug = self.bug.map(|bug| format!("--bug={}", name_of(bug)));
-        self.restores.then(|| "--restores".to_owned()).into_iter().chain(bug).collect()
+        let kind = self.restores.then_some("--restores").or(self.set_backs.then_some("--set-backs"));
+        kind.map(str::to_owned).into_iter().chain(bug).collect()
     }
 }
 

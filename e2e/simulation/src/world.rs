@@ -26,6 +26,7 @@ use crate::workload::Workload;
 use crate::{network, panics};
 
 pub mod restores;
+pub mod set_backs;
 mod silent_change;
 
 /// The workload continues for this time after the last fault.

@@ -144,6 +144,18 @@ fn finds_a_dropped_table_that_a_new_one_hides() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "make test-bugs"]
+fn finds_backups_that_mix_timelines() -> anyhow::Result<()> {
+    is_found("timelines-mixed", 1, 10)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_a_mark_that_cannot_be_restored() -> anyhow::Result<()> {
+    is_found("mark-after-gap", 1, 10)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
 fn finds_effects_that_are_applied_to_another_state() -> anyhow::Result<()> {
     // The network must be so slow that several entries are in flight.
     is_found("effects-without-base", 1, 40)

@@ -64,3 +64,15 @@ fn the_restores_of_five_seeds_equal_the_model() -> anyhow::Result<()> {
 fn the_restores_of_500_seeds_equal_the_model() -> anyhow::Result<()> {
     simulate(&["--restores", "--runs", "500"]).map(drop)
 }
+
+/// They have both procedures, a slow network, a slow store, and a merge without a store.
+#[test]
+fn the_restores_of_three_seeds_with_set_backs_equal_the_model() -> anyhow::Result<()> {
+    simulate(&["--set-backs", "--runs", "3", "--at-once", "1"]).map(drop)
+}
+
+#[test]
+#[ignore = "make test-simulation"]
+fn the_restores_of_60_seeds_with_set_backs_equal_the_model() -> anyhow::Result<()> {
+    simulate(&["--set-backs", "--runs", "60"]).map(drop)
+}
