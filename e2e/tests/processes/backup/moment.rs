@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use e2e::commands::trilith;
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::workload::PAUSE;
 use e2e::{Scenario, TIMEOUT, until};
@@ -17,7 +18,7 @@ use tokio::task::JoinSet;
 use trilith_client::{Error, PutOptions, Table};
 
 use super::{
-    BackupStore, admin, await_job, back_up, contents, fill, id_of, limit_rate, restore, start_backup,
+    BackupStore, admin, await_job, back_up, contents, fill, id_of, limit_rate, restore, run_all, start_backup,
 };
 
 const TABLE: &str = "default";
@@ -53,6 +54,29 @@ async fn a_backup_has_one_moment() -> anyhow::Result<()> {
         scenario.log(format_args!("backup {} has the right sums: {sums:?}", id_of(&backup)));
     }
     transfers.finish().await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
+async fn the_command_says_if_a_backup_has_several_moments() -> anyhow::Result<()> {
+    let store = BackupStore::start().await?;
+    let mut cluster = store.cluster(1).await?;
+    run_all(&cluster, &["table create single --partitions 3 --replicas 1"]).await?;
+    // Its partition of the table has no leader until the moment is taken.
+    cluster.kill9(2)?;
+    let endpoints = cluster.endpoints();
+    let restart = async {
+        until("the moment is taken", async || {
+            ensure!(!store.files("started")?.is_empty(), "there is no draft");
+            Ok(())
+        })
+        .await?;
+        cluster.start(2).await
+    };
+    let (backup, _) = tokio::try_join!(trilith(&endpoints, &["backup", "now"]), restart)?;
+    let output = backup.success()?;
+    ensure!(output.contains("several moments"), "{output}");
     cluster.finish()
 }
 
