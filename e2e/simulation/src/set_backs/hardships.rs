@@ -19,7 +19,7 @@ const BACKLOG_VALUES: usize = 50;
 const BACKLOG_VALUE_BYTES: usize = 8_000;
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(150);
 /// Longer than the history is kept, and than the interval of its trimming.
-const STORE_OUTAGE: Duration = Duration::from_secs(15);
+const STORE_OUTAGE: Duration = Duration::from_secs(6);
 
 impl Scenario {
     pub(super) async fn endure(&mut self, hardship: Hardship) -> anyhow::Result<()> {
@@ -91,7 +91,12 @@ impl Scenario {
         }
         self.remember_time().await;
         self.reshape(name, 1).await?;
-        tokio::time::sleep(STORE_OUTAGE).await;
+        // A hibernating partition would not trim its history.
+        let table = self.client.table(name).with_deadline(TIMEOUT);
+        for _ in 0..STORE_OUTAGE.as_millis() / POLL_INTERVAL.as_millis() {
+            table.put("load", "1", PutOptions::default()).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         self.setup.store.set_fault(None);
         self.mark().await
     }
