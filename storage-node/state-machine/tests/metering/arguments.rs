@@ -13,6 +13,8 @@ const REPETITIONS: usize = 40;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Shape {
     Small,
+    /// The same, with a history for watchers and backups.
+    Watched,
     ManyElements,
     /// One element that stays in the root of its collection.
     LargeElements,
@@ -36,7 +38,7 @@ pub struct Arguments {
 impl Shape {
     pub fn elements(self) -> usize {
         match self {
-            Self::Small | Self::Indexed => 3,
+            Self::Small | Self::Watched | Self::Indexed => 3,
             Self::ManyElements => 4_000,
             Self::LargeElements => 1,
             Self::LongKeys => 250,
@@ -45,7 +47,7 @@ impl Shape {
 
     pub fn element(self, number: usize) -> String {
         let length = match self {
-            Self::Small | Self::ManyElements | Self::Indexed => 0,
+            Self::Small | Self::Watched | Self::ManyElements | Self::Indexed => 0,
             Self::LargeElements => LARGE_ELEMENT_BYTES,
             Self::LongKeys => 1_100,
         };

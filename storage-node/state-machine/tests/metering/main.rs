@@ -4,7 +4,7 @@
 //! |---|---|
 //! | memory | the peak of real allocations with the charged memory, in the evaluation and on a replica |
 //! | work | the sum of real allocations, which includes all records that are read, with the charged work |
-//! | quota | the growth of a table without space with its allowance |
+//! | growth | all bytes that an entry stores in a table without space, with the charged growth and the allowance |
 //! | rights | the replies and the charges with and without keys that the user may not read |
 //!
 //! A loop that allocates nothing escapes the check of work. `E2E_SEED` selects other arguments.
@@ -35,6 +35,8 @@ const WORK_FACTOR: usize = 32;
 const FREE_BYTES: usize = 256 << 10;
 /// A request is repeated this often on a table without space, as long as that can exceed the allowance.
 const MAX_GROWING_ROUNDS: usize = 12;
+/// An entry may store this much without a charge, such as a mark of the history.
+const FREE_STORED_BYTES: usize = 64;
 
 /// These always reply with an error.
 const UNSUPPORTED: [&str; 2] = ["object freq", "object idletime"];
@@ -72,6 +74,11 @@ fn each_declared_command_and_operation_is_generated_and_succeeds() {
 #[test]
 fn the_charges_hold_for_small_values() {
     check_all(Shape::Small);
+}
+
+#[test]
+fn the_charges_hold_with_a_history() {
+    check_all(Shape::Watched);
 }
 
 #[test]
@@ -132,7 +139,7 @@ fn check_all(shape: Shape) {
             let mut found = check_charges(&outcome);
             found.extend(check_rights(&mut table, &request, &outcome));
             if outcome.size.logged > 0 {
-                found.extend(check_quota(&mut table, &generator, &mut arguments));
+                found.extend(check_growth(&mut table, &generator, &mut arguments));
             }
             violations.extend(found.iter().map(|what| format!("{} ({arguments}): {what}", generator.syntax)));
             earlier.push(request);
@@ -170,17 +177,25 @@ fn check_rights(table: &mut Table, request: &OperationKind, alone: &Outcome) -> 
         .then(|| "other keys change the result".to_owned())
 }
 
-fn check_quota(table: &mut Table, generator: &Generator, arguments: &mut Arguments) -> Option<String> {
+fn check_growth(table: &mut Table, generator: &Generator, arguments: &mut Arguments) -> Option<String> {
     table.reset();
-    let first = table.data_bytes();
-    let mut last = first;
-    for _ in 0..MAX_GROWING_ROUNDS {
+    let mut before = table.stored();
+    for round in 0..MAX_GROWING_ROUNDS {
         table.run((generator.generate)(arguments), true);
-        let before = std::mem::replace(&mut last, table.data_bytes());
-        if last <= before + GROWTH_ALLOWANCE_BYTES / MAX_GROWING_ROUNDS {
+        let after = table.stored();
+        if after.charged_bytes > GROWTH_ALLOWANCE_BYTES {
+            return Some(format!("a table without space grows by {}", after.charged_bytes));
+        }
+        let stored = after.bytes.cast_signed() - before.bytes.cast_signed();
+        let charged = after.charged_bytes.cast_signed() - before.charged_bytes.cast_signed();
+        let free = FREE_STORED_BYTES + after.history_of_deletes_since(&before);
+        if stored > charged + free.cast_signed() {
+            return Some(format!("round {round} stores {stored} bytes, but {charged} were charged"));
+        }
+        if stored <= (GROWTH_ALLOWANCE_BYTES / MAX_GROWING_ROUNDS).cast_signed() {
             break;
         }
+        before = after;
     }
-    (last > first + GROWTH_ALLOWANCE_BYTES)
-        .then(|| format!("a table without space grows by {}", last - first))
+    None
 }

@@ -1,5 +1,6 @@
 //! A partition with one key of each type, which measures its allocations.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +9,10 @@ use placement::{Bucket, BucketCount, BucketRange, PartitionId, TableId};
 use proto::v1::command::Command;
 use proto::v1::{Configure, ContentKind, Failure, HistorySettings, IndexSettings, Reason, TableSettings};
 use proto::{OperationKind, ResultKind};
-use state_machine::engine::{Changes, StateEngine};
+use state_machine::change::ChangeSet;
+use state_machine::engine::{Changes, StateEngine, StateView};
 use state_machine::item::StoredItem;
-use state_machine::keys;
+use state_machine::keys::{self, KeyRange};
 use state_machine::memory::MemoryState;
 use state_machine::partition::execution::{Cost, EffectSize, Evaluator, WriteRequest};
 use state_machine::partition::standalone::encode_entry;
@@ -42,17 +44,47 @@ pub struct Outcome {
     pub apply: AllocationInfo,
 }
 
+/// What the database has.
+#[derive(Default)]
+pub struct Stored {
+    /// All records but the expiry index: each item has at most one entry there, which frees space later.
+    pub bytes: usize,
+    /// The growth that was charged since the table has no space.
+    pub charged_bytes: usize,
+    keys: BTreeMap<Vec<u8>, KeyBytes>,
+}
+
+#[derive(Default)]
+struct KeyBytes {
+    /// The item and its tree nodes.
+    data: usize,
+    last_change: usize,
+}
+
+impl Stored {
+    /// The size of the last change of each key that has shrunk. Deletes always pass.
+    pub fn history_of_deletes_since(&self, before: &Self) -> usize {
+        let has_shrunk = |key, now: &KeyBytes| before.keys.get(key).is_some_and(|old| now.data < old.data);
+        self.keys.iter().filter(|(key, now)| has_shrunk(*key, now)).map(|(_, now)| now.last_change).sum()
+    }
+
+    fn of_key(&mut self, key: &[u8]) -> &mut KeyBytes {
+        self.keys.entry(key.to_vec()).or_default()
+    }
+}
+
 impl Table {
     pub fn new(shape: Shape) -> Self {
         let engine = MemoryState::new();
         let scripts = new_scripts();
         let mut table = Self { partition: load(&engine), engine, evaluator: Evaluator::new(GROUP), scripts };
-        if shape == Shape::Indexed {
+        if matches!(shape, Shape::Watched | Shape::Indexed) {
             let index =
                 IndexSettings { id: 1, name: "a".into(), path: "$.a[*]".into(), ..IndexSettings::default() };
+            let indexes = if shape == Shape::Indexed { vec![index] } else { Vec::new() };
             let history = Some(HistorySettings { before: true, backup: true, ..HistorySettings::default() });
             let settings =
-                Some(TableSettings { version: 1, indexes: vec![index], history, ..TableSettings::default() });
+                Some(TableSettings { version: 1, indexes, history, ..TableSettings::default() });
             let configure = Command::Configure(Configure { settings }).into();
             table.partition.propose(&[configure], NOW_MS, &*table.engine, &mut Vec::new()).unwrap();
         }
@@ -84,10 +116,28 @@ impl Table {
         self.engine.write(changes).unwrap();
     }
 
-    /// The size of all data but the history, which has its own limit.
-    pub fn data_bytes(&self) -> usize {
-        let all = self.engine.approximate_bytes(&[keys::data_of(TABLE, self.partition.descriptor.buckets)]);
-        (all - self.engine.approximate_bytes(&[keys::changes_after(TABLE, BUCKET, 0)])) as usize
+    pub fn stored(&self) -> Stored {
+        let mut stored = Stored { charged_bytes: self.evaluator.growth_bytes(), ..Stored::default() };
+        let has = |range: KeyRange, record: &[u8]| range.start <= record && range.end > record;
+        let mut records = self.engine.iterate(&keys::all(), false).unwrap();
+        while let Some((record, value)) = records.current() {
+            let bytes = record.len() + value.len();
+            if !has(keys::due_by(TABLE, BUCKET, u64::MAX), record) {
+                stored.bytes += bytes;
+            }
+            if has(keys::items_of(TABLE, BUCKET), record) {
+                stored.of_key(keys::user_key(record)).data += bytes;
+            } else if has(keys::tree_nodes_of(TABLE, BUCKET), record) {
+                stored.of_key(keys::parse_tree_node(record).unwrap().0).data += bytes;
+            } else if has(keys::changes_after(TABLE, BUCKET, 0), record) {
+                for change in ChangeSet::decode(value.to_vec().into()).unwrap().changes {
+                    let Some(key) = change.key() else { continue };
+                    stored.of_key(key).last_change = change.size();
+                }
+            }
+            records.advance().unwrap();
+        }
+        stored
     }
 
     /// Evaluates and applies a request.

@@ -66,6 +66,7 @@ pub(super) struct Draft {
     committed_counter: u64,
     constraint: Arc<ValueConstraint>,
     indexes: Indexes,
+    has_history: bool,
     /// Whether the history has tree nodes and touches.
     has_continuous_backup: bool,
     /// Whether the history has the replaced items.
@@ -123,6 +124,7 @@ impl Draft {
             counter: progress.counter,
             committed_counter: progress.counter,
             constraint,
+            has_history: retention.is_some(),
             has_continuous_backup: retention.is_some() && settings.is_some_and(has_continuous_backup),
             keeps_before: retention.is_some_and(|retention| retention.before),
             has_tree_nodes_or_deadlines: progress.has_tree_nodes_or_deadlines,
@@ -176,9 +178,7 @@ impl Draft {
         self.unit_tree_nodes.clear();
         self.unit_size = EffectSize::default();
         self.counter = self.committed_counter;
-        let is_committed =
-            |write: &MessageWrite| write.position.is_some_and(|at| at.revision <= self.counter);
-        self.messages.truncate(self.messages.partition_point(is_committed));
+        self.messages.truncate(self.committed_message_count());
     }
 
     /// Adds keyspace events to the next write of a key.
@@ -318,6 +318,11 @@ impl Draft {
         self.entry_size = EffectSize::default();
         writes.reverse();
         writes
+    }
+
+    /// The number of messages before those of the current unit.
+    fn committed_message_count(&self) -> usize {
+        self.messages.partition_point(|write| write.position.is_some_and(|at| at.revision <= self.committed_counter))
     }
 
     fn committed_tree_node(&self, id: &TreeNodeId) -> Option<&Option<Bytes>> {

@@ -130,6 +130,11 @@ impl Evaluator {
         self.growth_bytes.set(self.proposed_growth_bytes);
     }
 
+    /// The part of the allowance that the partition has used since it has no space.
+    pub fn growth_bytes(&self) -> usize {
+        self.growth_bytes.get()
+    }
+
     /// After a panic, the number of requests before the one that has caused it.
     pub fn evaluated(&self) -> Option<usize> {
         self.chain.as_ref().map(|chain| chain.entry.responses.len())

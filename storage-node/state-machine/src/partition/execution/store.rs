@@ -96,7 +96,7 @@ impl<'a> PartitionStore<'a> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
         if let Some(failure) = writer.no_space {
             let growth = writer.draft.growth(self.view, writer.growth_bytes.get(), &self.meter)?;
-            let total = writer.growth_bytes.get().saturating_add_signed(growth);
+            let total = writer.growth_bytes.get().saturating_add_signed(growth.total());
             if total > GROWTH_ALLOWANCE_BYTES {
                 return Err(failure.clone().into());
             }
@@ -163,6 +163,10 @@ impl<'a> PartitionStore<'a> {
     pub fn touch(&mut self, key: &Bytes, item: StoredItem, touch_ms: u64) -> MeteredResult<StoredItem> {
         let left_ms = item.expires_at_ms.saturating_sub(self.now_ms());
         if item.expires_at_ms == 0 || !is_worth_a_touch(left_ms, touch_ms) {
+            return Ok(item);
+        }
+        // A read must not fail for lack of space.
+        if self.no_space().is_some() && self.draft().is_some_and(Draft::records_touches) {
             return Ok(item);
         }
         self.set_deadline(key, item, self.now_ms().saturating_add(touch_ms))

@@ -75,10 +75,14 @@ impl Items {
         self.last.values().filter_map(|position| self.at(*position))
     }
 
+    /// The writes of the current unit that no later one has replaced.
+    pub(super) fn of_unit(&self) -> impl Iterator<Item = &Write> {
+        self.writes.iter().skip(self.unit_start).flatten()
+    }
+
     /// The keys that the current unit has changed: their last write, and the last one before the unit.
     pub(super) fn changed_by_unit(&self) -> impl Iterator<Item = (&Write, Option<&Write>)> {
-        let writes = self.writes.iter().skip(self.unit_start).flatten();
-        let first = writes.filter(|write| write.previous.is_none_or(|previous| previous < self.unit_start));
+        let first = self.of_unit().filter(|write| write.previous.is_none_or(|previous| previous < self.unit_start));
         first.filter_map(|write| Some((self.last(&write.key)?, write.previous.and_then(|at| self.at(at)))))
     }
 

@@ -1,6 +1,6 @@
 //! The stored data follows the live data, and does not grow without space.
 
-use proto::v1::Reason;
+use proto::v1::{HistorySettings, Reason};
 
 use super::*;
 
@@ -55,6 +55,43 @@ fn consumers_share_one_allowance_and_can_free_it() {
     assert_eq!(it.run("XGROUP DESTROY s g; SET k v"), ":1 -OOM full");
     assert_eq!(it.run("XGROUP CREATE s g 0"), "+OK");
     assert_eq!(["a", "b", "c", "d"].map(|letter| it.run(&read(letter)) == "-OOM full"), rejected);
+}
+
+/// Runs a request until the table rejects it.
+fn use_allowance(it: &mut Leader, lines: &str, bytes: usize) {
+    let is_rejected = (0..=GROWTH_ALLOWANCE_BYTES / bytes).any(|_| it.run(lines).contains("-OOM full"));
+    assert!(is_rejected, "{lines:.40} stores more than the allowance");
+}
+
+#[test]
+fn messages_and_the_history_of_moved_values_use_the_allowance() {
+    let value = "x".repeat(100_000);
+    for lines in [&format!("PUBLISH c {value}"), "RENAME a b; RENAME b a", "EXPIRE a 100"] {
+        let mut it = leader();
+        it.configure(TableSettings::default());
+        it.run(&format!("SET a {value}"));
+        fill_quota(&mut it);
+        use_allowance(&mut it, lines, value.len());
+    }
+}
+
+#[test]
+fn deletes_expiry_and_reads_pass_although_their_history_exceeds_the_allowance() {
+    let mut it = leader();
+    let history = Some(HistorySettings { before: true, backup: true, ..HistorySettings::default() });
+    it.configure(TableSettings { history, ..TableSettings::default() });
+    it.run(&format!("{}; HSET h a 1 b 2; SET s 1; SET t 1 PX 10; SET read 1 PX 500", large_push("l", 50)));
+    fill_quota(&mut it);
+    for bytes in [100_000, 10_000, 1_000, 100, 1] {
+        use_allowance(&mut it, &format!("PUBLISH c {}", "x".repeat(bytes)), bytes);
+    }
+    let mut read = request("GET read");
+    read.environment.as_mut().unwrap().touch_ms = 5_000;
+    assert_eq!(text(&it.execute(read)), "$1 1");
+    assert_eq!(it.run("HDEL h a; DEL s"), ":1 :1");
+    assert!((0..40).all(|_| it.run("LPOP l").starts_with("$500")));
+    assert_eq!(it.run("DEL l h"), ":2");
+    assert_eq!(it.replica.expire(100), 1);
 }
 
 #[test]
