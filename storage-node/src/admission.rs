@@ -9,6 +9,7 @@
 //! `docs/internals/admission.md` describes the design.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,6 +72,8 @@ pub struct EntryLimits {
     pub bytes: Arc<FairShare<TableId>>,
     /// The tables that compete with them.
     pub recent_writes: Arc<RecentWrites>,
+    /// The memory that the new client sessions of a user may take in a partition in a second. 0: it is not known yet.
+    pub new_session_bytes: AtomicU64,
 }
 
 /// A request whose caller has the right to make it.

@@ -163,7 +163,7 @@ fn puts(number: usize) -> Vec<WriteRequest> {
     let put = |at: usize| {
         let value = Bytes::from_static(&[b'x'; 100]);
         let put = PutRequest { key: key(number * BATCH_SIZE + at), value, ..PutRequest::default() };
-        WriteRequest::Operation { operation: put.into(), no_space: None }
+        WriteRequest::Operation { operation: put.into(), user: 0, no_space: None }
     };
     (0..BATCH_SIZE).map(put).collect()
 }

@@ -4,6 +4,7 @@
 //!   memory   the pools add up to the limit, and hold ordinary requests
 //!   rates    no form of a request escapes a rate limit
 //!   shares   one user cannot take all memory, read snapshots or connections
+//!   writes   one user cannot take all retry records or all time of a partition
 //! ```
 
 use anyhow::ensure;
@@ -18,6 +19,7 @@ use tokio::time::timeout;
 mod memory;
 mod rates;
 mod shares;
+mod writes;
 
 const MIB: usize = 1 << 20;
 
@@ -61,11 +63,22 @@ impl Node {
 
     /// Sends a request with a JSON body to a path below `/api/v1/`.
     async fn rest(&self, user: &User, method: &str, path: &str, body: &str) -> anyhow::Result<HttpResponse> {
+        self.rest_with(user, &["-X", method], path, body).await
+    }
+
+    /// The same with these arguments of curl.
+    async fn rest_with(
+        &self,
+        user: &User,
+        more: &[&str],
+        path: &str,
+        body: &str,
+    ) -> anyhow::Result<HttpResponse> {
         let url = format!("http://{}/api/v1/{path}", self.cluster.http_address(0)?);
         let header = format!("Authorization: {}", user.authorization());
         let seconds = TIMEOUT.as_secs().to_string();
-        let arguments = ["-X", method, "-H", &header, "--max-time", &seconds, "--data-binary", "@-", &url];
-        curl_with(&arguments, body.as_bytes()).await
+        let arguments = ["-H", &header, "--max-time", &seconds, "--data-binary", "@-", &url];
+        curl_with(&[more, &arguments].concat(), body.as_bytes()).await
     }
 
     /// Sends lines of the text protocol, and returns their responses up to the first error.

@@ -6,6 +6,7 @@
 //!   first_start      how long a new node takes until it serves a client
 //!   hibernation      what idle partitions cost
 //!   hostile          thousands of connections that do not authenticate
+//!   idempotency_keys 2,000 REST writes a second, each with a new key
 //!   many_partitions  how long a thousand partitions take to elect their leaders
 //!   memory_limit     the peak memory during the worst requests for each port
 //!   mixed_writes     the latency of SET beside other writes, over a slow network
@@ -19,6 +20,7 @@ mod failover;
 mod first_start;
 mod hibernation;
 mod hostile;
+mod idempotency_keys;
 mod many_partitions;
 mod memory_limit;
 mod mixed_writes;

@@ -271,6 +271,9 @@ pub struct Retry {
     /// Set by nodes: a node has numbered this write for its client. The response is stored even if it is large.
     #[prost(bool, tag = "8")]
     pub of_node: bool,
+    /// Set by nodes: the client id is derived from a request id, such as an idempotency key, and belongs to no session.
+    #[prost(bool, tag = "9")]
+    pub of_request_id: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
@@ -9845,7 +9848,7 @@ pub mod command {
         /// history.
         #[prost(message, tag = "13")]
         EnableHistory(super::EnableHistory),
-        /// Drops the client sessions that were not used for the longest time.
+        /// Drops the client sessions of a user that were not used for the longest time.
         #[prost(message, tag = "14")]
         TrimSessions(super::TrimSessions),
         /// Each replica pins its state at the end of the entry, so that a scrub can compare them. The meta
@@ -9878,6 +9881,8 @@ pub struct Effects {
     pub clear: ::core::option::Option<ClearBuckets>,
     #[prost(message, repeated, tag = "8")]
     pub messages: ::prost::alloc::vec::Vec<MessageWrite>,
+    #[prost(message, repeated, tag = "9")]
+    pub request_ids: ::prost::alloc::vec::Vec<RequestIdWrite>,
     /// What the leader has read: the state after this entry, or after these effects.
     #[prost(oneof = "effects::Base", tags = "2, 3")]
     pub base: ::core::option::Option<effects::Base>,
@@ -9909,6 +9914,22 @@ pub struct SessionWrite {
     /// An encoded `Result`.
     #[prost(bytes = "bytes", tag = "2")]
     pub response: ::prost::bytes::Bytes,
+    /// The id of the user that has sent the write.
+    #[prost(uint64, tag = "3")]
+    pub user: u64,
+}
+/// Stores the response to a write that has a request id.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestIdWrite {
+    /// The bucket of the write's first key.
+    #[prost(uint32, tag = "1")]
+    pub bucket: u32,
+    /// The client id and the batch index of its `Retry`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: ::prost::bytes::Bytes,
+    /// Its fingerprint and an encoded `Result`.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub record: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ItemWrite {
@@ -10100,9 +10121,11 @@ pub struct Origin {
 pub struct EnableHistory {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrimSessions {
-    /// The number of sessions that are kept.
+    /// The number of the user's sessions that are kept.
     #[prost(uint32, tag = "1")]
     pub keep: u32,
+    #[prost(uint64, tag = "2")]
+    pub user: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrimHistory {
@@ -10257,6 +10280,9 @@ pub struct Session {
     pub last_used_ms: u64,
     #[prost(message, repeated, tag = "4")]
     pub responses: ::prost::alloc::vec::Vec<StoredResponse>,
+    /// The ids of the users that have sent its writes. Its memory counts for the first.
+    #[prost(uint64, repeated, tag = "5")]
+    pub users: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredResponse {

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use placement::{PartitionId, TableId};
 use state_machine::engine::StateEngine;
 use state_machine::keys;
+use state_machine::partition::sessions::SessionUsage;
 
+use crate::admission::EntryLimits;
 use crate::backup::Stores;
 use crate::config::MemoryBudget;
 use crate::raft::Group;
@@ -27,6 +30,8 @@ const TABLE_SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
 /// of the space that can still be written. Each partition has the same share.
 const UNSAVED_DIVISOR: u64 = 4;
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// This part of the memory for client sessions stays free for those that begin until the next check.
+const NEW_SESSION_DIVISOR: u64 = 4;
 const SNAPSHOT_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The logs are purged when this fraction of a memtable of the log was written, so that a segment
 /// has few live entries left when it is compacted. The memtable of the state is about as full by
@@ -114,16 +119,51 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
     }
 }
 
-/// Drops expired client sessions, and the oldest ones while those of all replicas exceed their part of the memory.
+/// Drops expired retry records, and keeps the client sessions of all replicas within their part of the memory.
 /// Each node does so for the partitions that it leads.
-pub async fn trim_sessions(groups: Arc<Groups>, memory: MemoryBudget) {
+pub async fn trim_sessions(groups: Arc<Groups>, entries: Arc<EntryLimits>, memory: MemoryBudget) {
     loop {
         tokio::time::sleep(SESSION_CHECK_INTERVAL).await;
         let groups = groups.all();
-        let used = groups.iter().map(|group| group.applied().sessions().bytes as u64).collect();
-        let max_bytes = largest_share(used, memory.session_bytes(groups.len())).unwrap_or(u64::MAX);
-        groups.iter().for_each(|group| group.trim_sessions(max_bytes));
+        let budget = memory.session_bytes(groups.len());
+        let for_new_sessions = budget / NEW_SESSION_DIVISOR;
+        entries.new_session_bytes.store(for_new_sessions / groups.len().max(1) as u64, Ordering::Relaxed);
+        groups.iter().for_each(|group| group.expire_retry_records());
+        if session_bytes(&groups) > budget - for_new_sessions {
+            let usage =
+                groups.iter().map(|group| (group, group.applied().shared_sessions().lock().usage_by_user()));
+            for (group, user, usage, max_bytes) in session_limits(usage, budget - for_new_sessions) {
+                group.trim_sessions(user, usage, max_bytes);
+            }
+        }
     }
+}
+
+/// The memory of the client sessions of these replicas.
+pub fn session_bytes(groups: &[Arc<Group>]) -> u64 {
+    groups.iter().map(|group| group.applied().sessions().bytes as u64).sum()
+}
+
+/// Divides memory among the users, and the share of a user among its partitions. Returns the maximum for each
+/// partition of the users that exceed their share.
+fn session_limits<P: Copy>(
+    partitions: impl Iterator<Item = (P, BTreeMap<u64, SessionUsage>)>,
+    total: u64,
+) -> Vec<(P, u64, SessionUsage, u64)> {
+    let mut users = BTreeMap::<u64, Vec<(P, SessionUsage)>>::new();
+    for (partition, usage) in partitions {
+        usage.into_iter().for_each(|(user, usage)| users.entry(user).or_default().push((partition, usage)));
+    }
+    let sizes =
+        |own: &[(P, SessionUsage)]| own.iter().map(|(_, usage)| usage.bytes as u64).collect::<Vec<_>>();
+    let of_users = users.values().map(|own| sizes(own).into_iter().sum()).collect();
+    let Some(share) = largest_share(of_users, total) else { return Vec::new() };
+    let mut limits = Vec::new();
+    for (user, own) in users {
+        let Some(max_bytes) = largest_share(sizes(&own), share) else { continue };
+        limits.extend(own.into_iter().map(|(partition, usage)| (partition, user, usage, max_bytes)));
+    }
+    limits
 }
 
 /// Divides memory so that small users get all that they need. Returns the maximum for each of the
@@ -303,5 +343,15 @@ mod tests {
         assert_eq!(largest_share(vec![900, 10, 900, 0], 100), Some(45));
         assert_eq!(largest_share(vec![1, 1, 1], 0), Some(0));
         assert_eq!(largest_share(Vec::new(), 0), None);
+    }
+
+    #[test]
+    fn only_the_user_above_its_share_loses_sessions() {
+        let usage = |bytes| SessionUsage { bytes, ..SessionUsage::default() };
+        let partitions = [("a", [(1, usage(40)), (2, usage(30))].into()), ("b", [(2, usage(500))].into())];
+        assert_eq!(
+            session_limits(partitions.into_iter(), 80),
+            [("a", 2, usage(30), 20), ("b", 2, usage(500), 20)]
+        );
     }
 }

@@ -257,6 +257,7 @@ impl Member {
             script_bytes,
         );
         super::memory_metrics::export_scripts(node.metrics.registry(), &scripts);
+        super::memory_metrics::export_sessions(node.metrics.registry(), &groups);
         let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
             cluster,

@@ -4,9 +4,11 @@ use std::sync::{Arc, Weak};
 
 use units::ByteSize;
 
+use super::maintenance::session_bytes;
 use crate::config::{Compression, Format as _, MemoryBudget, NodeConfig};
 use crate::memory::Pools;
 use crate::observability::metrics::{Gauge, Registry};
+use crate::raft::Groups;
 use crate::raft::log::Log;
 use crate::scripts::Scripts;
 use crate::storage::{ReadCache, RocksState};
@@ -44,6 +46,12 @@ pub fn export_scripts(registry: &Registry, scripts: &Arc<Scripts>) {
     let scripts = Arc::downgrade(scripts);
     let bytes = move || scripts.upgrade().map_or(0, |scripts| scripts.used_bytes());
     registry.gauge_fn(USED, USED_HELP, &[("part", "scripts")], bytes);
+}
+
+pub fn export_sessions(registry: &Registry, groups: &Arc<Groups>) {
+    let groups = Arc::downgrade(groups);
+    let bytes = move || groups.upgrade().map_or(0, |groups| session_bytes(&groups.all()));
+    registry.gauge_fn(USED, USED_HELP, &[("part", "sessions")], bytes);
 }
 
 pub fn export_pools(registry: &Registry, pools: &Pools) {

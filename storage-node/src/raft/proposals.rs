@@ -456,13 +456,13 @@ mod tests {
         tokio::time::advance(Duration::from_millis(waited_ms)).await;
         let commands = proposals.take(MAX_ENTRY_BYTES).unwrap();
 
-        let sessions = Sessions::from_watermark(applied_at_ms);
+        let sessions = Sessions::from_watermark(0, applied_at_ms);
         let verdicts = commands.iter().map(|command| {
             let Some(WriteRequest::Operation { operation, .. }) = command.proposal.write() else { panic!() };
             let retry = operation.retry().unwrap();
-            sessions.judge(retry, applied_at_ms + waited_ms)
+            sessions.judge(retry, 0, applied_at_ms + waited_ms)
         });
         let verdicts: Vec<_> = verdicts.collect();
-        assert!(matches!(verdicts[..], [Verdict::Apply, Verdict::Unknown(_)]), "{verdicts:?}");
+        assert!(matches!(verdicts[..], [Verdict::BeginSession, Verdict::Unknown(_)]), "{verdicts:?}");
     }
 }

@@ -129,7 +129,7 @@ fn begin_write(
         return std::future::ready(Err(LocalError::WrongEpoch)).boxed();
     }
     group.count_operation(&operation, operation.encoded_len());
-    let write = WriteRequest::Operation { operation, no_space };
+    let write = WriteRequest::Operation { operation, user: permit.user().0, no_space };
     write_result(group.propose(write, permit.pending_write()), deadline).boxed()
 }
 

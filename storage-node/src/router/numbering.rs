@@ -3,7 +3,7 @@
 //! The router can then retry a write whose outcome is unknown, and its client sees only a pause. A partition
 //! stores the responses of a session until they are acknowledged, and rewrites the session with each entry. So a
 //! session has few open writes, and serves one partition: a partition without a leader must not delay the
-//! acknowledgements of others.
+//! acknowledgements of others. It also serves one user, whose responses must not displace those of another.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -13,16 +13,17 @@ use parking_lot::Mutex;
 use placement::PartitionId;
 use proto::v1::Retry;
 
+use crate::memory::UserId;
 use crate::seams::runtime;
 
 /// A session takes no write that would give it more unacknowledged responses, unless it has none.
 const MAX_OPEN_RESPONSES: usize = 256;
-/// Beyond this many partitions, all sessions are replaced. That forgets those of partitions that are gone.
+/// Beyond this many pairs of a partition and a user, all sessions are replaced. That forgets those of partitions that are gone.
 const MAX_PARTITIONS: usize = 16_384;
 
-/// The sessions of this node, by partition and by whether they are for blocking commands.
+/// The sessions of this node, by partition, by user, and by whether they are for blocking commands.
 #[derive(Debug, Default)]
-pub struct Numbering(Mutex<HashMap<(PartitionId, bool), Vec<SharedSession>>>);
+pub struct Numbering(Mutex<HashMap<(PartitionId, u64, bool), Vec<SharedSession>>>);
 
 type SharedSession = Arc<Mutex<Session>>;
 
@@ -45,13 +46,19 @@ pub struct Number {
 impl Numbering {
     /// Numbers a write that has this many responses. Any partition accepts the number. A write that may block has
     /// a session to itself, because it would delay the acknowledgement of later ones.
-    pub fn next(&self, partition: PartitionId, responses: usize, may_block: bool) -> (Retry, Number) {
+    pub fn next(
+        &self,
+        partition: PartitionId,
+        user: UserId,
+        responses: usize,
+        may_block: bool,
+    ) -> (Retry, Number) {
         let responses = if may_block { MAX_OPEN_RESPONSES } else { responses };
         let mut partitions = self.0.lock();
         if partitions.len() > MAX_PARTITIONS {
             partitions.clear();
         }
-        let sessions = partitions.entry((partition, may_block)).or_default();
+        let sessions = partitions.entry((partition, user.0, may_block)).or_default();
         let has_room = |session: &&SharedSession| {
             let open = session.lock().open_responses;
             open == 0 || open + responses <= MAX_OPEN_RESPONSES
@@ -93,7 +100,7 @@ mod tests {
     #[test]
     fn a_write_is_acknowledged_only_after_all_earlier_ones() {
         let numbering = Numbering::default();
-        let next = || numbering.next(PartitionId(1), 1, false);
+        let next = || numbering.next(PartitionId(1), UserId::ANONYMOUS, 1, false);
         let first = next();
         let second = next();
         drop(second);
@@ -106,10 +113,11 @@ mod tests {
     #[test]
     fn a_session_with_many_open_writes_takes_no_more() {
         let numbering = Numbering::default();
-        let (large, open) = numbering.next(PartitionId(1), 1_000, false);
-        assert_ne!(numbering.next(PartitionId(1), 1, false).0.client, large.client);
+        let (large, open) = numbering.next(PartitionId(1), UserId::ANONYMOUS, 1_000, false);
+        assert_ne!(numbering.next(PartitionId(1), UserId::ANONYMOUS, 1, false).0.client, large.client);
         drop(open);
-        assert_eq!(numbering.next(PartitionId(1), 1, false).0.client, large.client);
-        assert_ne!(numbering.next(PartitionId(2), 1, false).0.client, large.client);
+        assert_eq!(numbering.next(PartitionId(1), UserId::ANONYMOUS, 1, false).0.client, large.client);
+        assert_ne!(numbering.next(PartitionId(2), UserId::ANONYMOUS, 1, false).0.client, large.client);
+        assert_ne!(numbering.next(PartitionId(1), UserId::named(b"eve"), 1, false).0.client, large.client);
     }
 }

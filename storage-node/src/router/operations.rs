@@ -363,7 +363,7 @@ impl Router {
 
     /// Completes the retry information of a write, and numbers it unless its client can.
     fn number(&self, context: &Context, prepared: &mut PreparedOperation) -> Option<Number> {
-        retry::sanitize(&mut prepared.kind);
+        retry::sanitize(&mut prepared.kind, context.protocol);
         let mut number = None;
         if context.protocol != Protocol::Grpc && prepared.kind.is_write() && prepared.kind.retry().is_none() {
             let partition =
@@ -372,7 +372,8 @@ impl Router {
             let responses = if kind.may_span_partitions() { kind.inner().count().max(1) } else { 1 };
             let may_block = matches!(kind, OperationKind::Execute(execute) if execute.blocked_since_ms > 0);
             if let (Some(field), Some(partition)) = (kind.retry_mut(), partition) {
-                let (retry, next) = self.numbering.next(partition, responses, may_block);
+                let (retry, next) =
+                    self.numbering.next(partition, prepared.permit.user(), responses, may_block);
                 (*field, number) = (Some(retry), Some(next));
             }
         }

@@ -13,12 +13,31 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use proto::v1::compare::That;
 use proto::v1::condition::Is;
 use proto::v1::error_detail::Detail;
 use proto::v1::modify_request::Change;
 use proto::v1::{Compare, Condition, Failure, Operation, Retry};
 use proto::{OperationKind, ResultKind};
+use sha2::{Digest as _, Sha256};
+
+use crate::observability::Protocol;
+use crate::security::access::Caller;
+
+/// The retry information of a write that its client identifies by a request id, such as an idempotency key. Each
+/// user has its own ids. All attempts must have the same `content`, on any node.
+pub fn for_request_id(caller: &Caller, id: &[u8], content: &[&[u8]]) -> Retry {
+    let digest = Sha256::new().chain_update(caller.user_name()).chain_update([0]).chain_update(id).finalize();
+    let mut fingerprint = Fingerprint(0);
+    content.iter().for_each(|part| fingerprint.add(0, 0, part));
+    Retry {
+        client: digest.into_iter().take(16).collect::<Bytes>(),
+        fingerprint: fingerprint.0,
+        of_request_id: true,
+        ..Retry::default()
+    }
+}
 
 /// Completes the retry information of the writes in a request. The operations of a non-atomic batch
 /// are applied one by one, each under the sequence number of the batch and its index in it.
@@ -38,7 +57,7 @@ pub(super) fn complete(kind: &mut OperationKind) {
         return;
     }
     let Some(mut retry) = kind.retry_mut().and_then(Option::take) else { return };
-    if !retry.of_node {
+    if !retry.of_node && !retry.of_request_id {
         retry.fingerprint = fingerprint(kind);
     }
     if let Some(own) = kind.retry_mut() {
@@ -56,11 +75,13 @@ pub(super) fn with_waiting_time(kind: &OperationKind, waited: Duration) -> Opera
 }
 
 /// Removes what only a node may claim from the retry information of a client.
-pub(super) fn sanitize(kind: &mut OperationKind) {
+pub(super) fn sanitize(kind: &mut OperationKind, protocol: Protocol) {
     if let Some(Some(retry)) = kind.retry_mut() {
         retry.of_node = false;
+        // Otherwise a client could name the request id of another user.
+        retry.of_request_id &= protocol != Protocol::Grpc;
     }
-    kind.inner_mut().for_each(sanitize);
+    kind.inner_mut().for_each(|inner| sanitize(inner, protocol));
 }
 
 /// Counts an attempt that may have been applied.
@@ -345,6 +366,15 @@ mod tests {
             assert_eq!(fingerprint, proposed(write.clone(), again.clone(), 500), "{write:?}");
             assert!(seen.insert(fingerprint), "another write has the same fingerprint as {write:?}");
         }
+    }
+
+    #[test]
+    fn a_client_cannot_claim_a_request_id() {
+        let retry = Some(for_request_id(&Caller::Anonymous, b"id", &[]));
+        let operations = operations([OperationKind::Put(PutRequest { retry, ..put("k", "v") })]);
+        let mut batch = OperationKind::Batch(BatchRequest { operations, ..BatchRequest::default() });
+        sanitize(&mut batch, Protocol::Grpc);
+        assert!(batch.inner().all(|put| !put.retry().unwrap().of_request_id));
     }
 
     #[test]

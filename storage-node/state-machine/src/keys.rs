@@ -11,6 +11,7 @@
 //!   index entry    table │ bucket │ 4 │ index u32 │ 1 │ value as `index::value` encodes it │ key
 //!   index claim    table │ bucket │ 4 │ index u32 │ 2 │ length u16 │ {tag} │ value      the owner's key
 //!   tree node      table │ bucket │ 5 │ length u32 │ key │ number u64                  of a collection
+//!   request id     table │ bucket │ 6 │ period u64 │ id                                a stored response
 //!
 //! reserved table 0, bucket 0
 //!   format         0 │ 0 │ 0
@@ -32,6 +33,7 @@ const EXPIRY: u8 = 2;
 const CHANGES: u8 = 3;
 const INDEX: u8 = 4;
 const TREE_NODE: u8 = 5;
+const REQUEST_ID: u8 = 6;
 const INDEX_ENTRY: u8 = 1;
 const INDEX_CLAIM: u8 = 2;
 const RESERVED_TABLE: u32 = 0;
@@ -57,6 +59,8 @@ pub enum GroupRecord {
     HistoryMark = 6,
     /// The progress of an index, whose id follows in the key.
     Index = 7,
+    /// For each user, when the last of its sessions was used that was dropped early.
+    SessionWatermarks = 8,
     /// The split that created the group.
     Origin = 9,
     /// The start of the history of some buckets, if it is not the same for all.
@@ -278,6 +282,19 @@ pub fn changes_after(table: TableId, bucket: Bucket, revision: u64) -> KeyRange 
 pub fn changes_up_to(table: TableId, bucket: Bucket, revision: u64) -> KeyRange {
     let KeyRange { start: end, .. } = changes_after(table, bucket, revision);
     KeyRange { start: head(table.0, bucket.0, CHANGES, 0).freeze(), end }
+}
+
+/// The stored response for a request id.
+pub fn request_id(table: TableId, bucket: Bucket, period: u64, id: &[u8]) -> Bytes {
+    let mut out = head(table.0, bucket.0, REQUEST_ID, 8 + id.len());
+    out.put_u64(period);
+    out.put_slice(id);
+    out.freeze()
+}
+
+/// The request ids of a bucket from before a period.
+pub fn request_ids_before(table: TableId, bucket: Bucket, period: u64) -> KeyRange {
+    KeyRange { start: request_id(table, bucket, 0, b""), end: request_id(table, bucket, period, b"") }
 }
 
 fn index_head(table: TableId, bucket: Bucket, index: u32, part: u8, room: usize) -> BytesMut {
@@ -510,6 +527,7 @@ mod tests {
         assert_eq!(&meta_record(b"n")[..], [0, 0, 0, 0, 0, 0, 17, b'n']);
         assert_eq!(&changes(TABLE, BUCKET, 7)[..], [1, 2, 3, 4, 5, 6, 3, 0, 0, 0, 0, 0, 0, 0, 7]);
         assert_eq!(&history_mark(PartitionId(9), 8)[14..], [9, 6, 0, 0, 0, 0, 0, 0, 0, 8]);
+        assert_eq!(&request_id(TABLE, BUCKET, 7, b"i")[6..], [6, 0, 0, 0, 0, 0, 0, 0, 7, b'i']);
         let entry = index_entry(TABLE, BUCKET, 9, &[2, 1], b"k");
         assert_eq!(&entry[..], [1, 2, 3, 4, 5, 6, 4, 0, 0, 0, 9, 1, 2, 1, b'k']);
         let claim = index_claim(TABLE, BUCKET, 9, b"t", &[2, 1]);

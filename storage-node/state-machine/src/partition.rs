@@ -29,6 +29,7 @@ pub mod query;
 pub mod read;
 pub mod removals;
 mod reorder;
+pub mod request_ids;
 pub mod restore;
 pub mod selection;
 pub mod sessions;

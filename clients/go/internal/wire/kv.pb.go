@@ -1464,6 +1464,7 @@ type Retry struct {
 	BatchIndex           uint32                 `protobuf:"varint,6,opt,name=batch_index,json=batchIndex,proto3" json:"batch_index,omitempty"`
 	Fingerprint          uint32                 `protobuf:"fixed32,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	OfNode               bool                   `protobuf:"varint,8,opt,name=of_node,json=ofNode,proto3" json:"of_node,omitempty"`
+	OfRequestId          bool                   `protobuf:"varint,9,opt,name=of_request_id,json=ofRequestId,proto3" json:"of_request_id,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -1550,6 +1551,13 @@ func (x *Retry) GetFingerprint() uint32 {
 func (x *Retry) GetOfNode() bool {
 	if x != nil {
 		return x.OfNode
+	}
+	return false
+}
+
+func (x *Retry) GetOfRequestId() bool {
+	if x != nil {
+		return x.OfRequestId
 	}
 	return false
 }
@@ -7446,7 +7454,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05paths\x18\x05 \x03(\tR\x05paths\x12\x19\n" +
 	"\btouch_ms\x18\x06 \x01(\x04R\atouchMs\"3\n" +
 	"\vGetResponse\x12$\n" +
-	"\x04item\x18\x01 \x01(\v2\x10.trilith.v1.ItemR\x04item\"\xfd\x01\n" +
+	"\x04item\x18\x01 \x01(\v2\x10.trilith.v1.ItemR\x04item\"\xa1\x02\n" +
 	"\x05Retry\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x123\n" +
@@ -7456,7 +7464,8 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\vbatch_index\x18\x06 \x01(\rR\n" +
 	"batchIndex\x12 \n" +
 	"\vfingerprint\x18\a \x01(\aR\vfingerprint\x12\x17\n" +
-	"\aof_node\x18\b \x01(\bR\x06ofNode\"a\n" +
+	"\aof_node\x18\b \x01(\bR\x06ofNode\x12\"\n" +
+	"\rof_request_id\x18\t \x01(\bR\vofRequestId\"a\n" +
 	"\tCondition\x12\x18\n" +
 	"\x06absent\x18\x01 \x01(\bH\x00R\x06absent\x12\x18\n" +
 	"\x06exists\x18\x02 \x01(\bH\x00R\x06exists\x12\x1a\n" +

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{Node, Protocol};
 
-const POOLS: [&str; 8] = [
+const POOLS: [&str; 9] = [
     "requests",
     "pending_writes",
     "reads",
@@ -18,6 +18,7 @@ const POOLS: [&str; 8] = [
     "peer_frames",
     "watch_queues",
     "scripts",
+    "sessions",
 ];
 const FIELDS: i64 = 40_000;
 

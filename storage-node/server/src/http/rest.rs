@@ -58,7 +58,6 @@ pub mod url;
 pub mod values;
 pub mod watch;
 
-use idempotency::IdempotencyKeys;
 use problem::Problem;
 
 /// The timeout of an operation.
@@ -72,38 +71,32 @@ pub type ApiResult = Result<Response, Problem>;
 /// The state that all handlers share.
 #[derive(Clone)]
 pub struct Api {
-    shared: Arc<Shared>,
+    operations: Arc<Operations>,
     /// Who makes the request.
     caller: Caller,
     /// The trace of the request.
     trace: Trace,
 }
 
-/// Each request gets the shared state with its own caller and trace.
+/// Each request gets the operations with its own caller and trace.
 impl FromRequestParts<Api> for Api {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Infallible> {
-        let traces = &api.shared.operations.node().traces;
+        let traces = &api.operations.node().traces;
         let trace = traces.from_headers(|name| parts.headers.get(name)?.to_str().ok());
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or(Caller::Anonymous);
-        Ok(Self { shared: Arc::clone(&api.shared), caller, trace })
+        Ok(Self { operations: Arc::clone(&api.operations), caller, trace })
     }
-}
-
-struct Shared {
-    operations: Operations,
-    idempotency_keys: IdempotencyKeys,
 }
 
 /// The routes under `/api/v1` and `/problems`.
 pub fn router(operations: Operations) -> Router {
     let config = Arc::clone(&operations.node().config);
     let access = Arc::clone(&operations.node().access);
-    let shared = Shared { operations, idempotency_keys: IdempotencyKeys::default() };
     let (router, document) = openapi::routes().split_for_parts();
     let router = router
-        .with_state(Api { shared: Arc::new(shared), caller: Caller::Anonymous, trace: Trace::None })
+        .with_state(Api { operations: Arc::new(operations), caller: Caller::Anonymous, trace: Trace::None })
         .merge(openapi::pages(document))
         .merge(api_docs::routes());
     let router = authentication::authenticate(router, &access)
@@ -115,12 +108,7 @@ pub fn router(operations: Operations) -> Router {
 impl Api {
     /// The size limits of requests.
     pub fn config(&self) -> &NodeConfig {
-        &self.shared.operations.node().config
-    }
-
-    /// The recent idempotency keys.
-    pub fn idempotency_keys(&self) -> &IdempotencyKeys {
-        &self.shared.idempotency_keys
+        &self.operations.node().config
     }
 
     /// The maximum size of a JSON body that carries this many bytes of values. Quotes, escapes and
@@ -131,28 +119,28 @@ impl Api {
 
     /// The node as a member of its cluster.
     pub fn member(&self) -> Result<Arc<Member>, Problem> {
-        self.shared.operations.check_data()?;
-        Ok(self.shared.operations.member()?)
+        self.operations.check_data()?;
+        Ok(self.operations.member()?)
     }
 
     /// Executes an operation on data.
     pub async fn run<O: TypedOperation>(&self, operation: O) -> Result<O::Response, Problem> {
         self.member()?;
-        let operations = &self.shared.operations;
+        let operations = &self.operations;
         Ok(operations.run(&self.context(), operation).await?)
     }
 
     /// Returns one page of a scan.
     pub async fn scan(&self, request: &ScanRequest) -> Result<ScanResponse, Problem> {
         self.member()?;
-        let operations = &self.shared.operations;
+        let operations = &self.operations;
         Ok(operations.scan(&self.context(), request).await?)
     }
 
     /// Returns one page of an index query.
     pub async fn query(&self, request: &QueryRequest) -> Result<QueryResponse, Problem> {
         self.member()?;
-        let operations = &self.shared.operations;
+        let operations = &self.operations;
         Ok(operations.query(&self.context(), request).await?)
     }
 
@@ -163,11 +151,11 @@ impl Api {
     /// Executes an admin call.
     pub async fn admin<C: ReceivedCall>(&self, call: C) -> Result<C::Response, Problem> {
         self.member()?;
-        Ok(self.shared.operations.admin(&self.context(), call).await?)
+        Ok(self.operations.admin(&self.context(), call).await?)
     }
 
     fn operations(&self) -> Operations {
-        self.shared.operations.with_caller(self.caller.clone())
+        self.operations.with_caller(self.caller.clone())
     }
 
     fn context(&self) -> Context {

@@ -9,13 +9,14 @@ use proto::v1::{
 };
 use state_machine::engine::StateResult;
 use state_machine::keys;
-use state_machine::partition::execution::WriteRequest;
+use state_machine::partition::execution::{Proposal, WriteRequest};
 use state_machine::partition::expiry::{count_due, due_keys, earliest_deadline};
 use state_machine::partition::history::{
     effective_retention, has_continuous_backup, trim_revision, trim_saved,
 };
 use state_machine::partition::indexes::read_record;
 use state_machine::partition::layout::SHARED_BUCKET;
+use state_machine::partition::sessions::SessionUsage;
 use state_machine::partition::{CommandResult, ItemOrder};
 
 use super::{Group, GroupError};
@@ -188,19 +189,26 @@ impl Group {
         }
     }
 
-    /// Drops the oldest client sessions if they need more memory than this, or if all have expired in an idle
-    /// partition. Only the leader does so.
-    pub fn trim_sessions(&self, max_bytes: u64) {
-        let usage = self.applied.sessions();
-        let have_expired =
-            usage.bytes > MAX_IDLE_SESSION_BYTES && usage.expires_at_ms <= self.leader_clock_ms();
-        if usage.bytes as u64 <= max_bytes && !have_expired || !self.is_leader() || self.applied.is_frozen() {
+    /// Drops the oldest client sessions of a user if they need more memory than this. Only the leader does so.
+    pub fn trim_sessions(&self, user: u64, usage: SessionUsage, max_bytes: u64) {
+        if usage.bytes as u64 <= max_bytes || !self.is_leader() || self.applied.is_frozen() {
             return;
         }
         let keep = (usage.count as u64).saturating_mul(max_bytes) / usage.bytes as u64;
-        let trim = TrimSessions { keep: u32::try_from(keep).unwrap_or(u32::MAX) };
+        let trim = TrimSessions { user, keep: u32::try_from(keep).unwrap_or(u32::MAX) };
         // The command is queued. Its result is not needed.
         drop(self.propose(command::Command::TrimSessions(trim), None));
+    }
+
+    /// Drops the client sessions or the request ids of an idle partition once all have expired. Any entry does that.
+    pub fn expire_retry_records(&self) {
+        let usage = self.applied.sessions();
+        let now_ms = self.leader_clock_ms();
+        let have_expired = usage.bytes > MAX_IDLE_SESSION_BYTES && usage.expires_at_ms <= now_ms
+            || self.applied.progress().has_only_expired_request_ids(now_ms);
+        if have_expired && self.is_leader() && !self.applied.is_frozen() {
+            drop(self.propose(Proposal::TICK, None));
+        }
     }
 
     /// Records that a continuous backup has all changes of some buckets up to a revision.

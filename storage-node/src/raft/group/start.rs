@@ -182,11 +182,12 @@ impl Group {
             table: applied.descriptor().map(|owned| owned.table),
             peers: Arc::clone(&peers),
             leadership: Arc::clone(&leadership),
-            entries,
+            entries: Arc::clone(&entries),
             stamp: Arc::clone(&stamp),
             metrics,
         };
-        let driver = EvaluationDriver::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone());
+        let driver =
+            EvaluationDriver::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone(), entries);
         let proposer = tokio::spawn(proposer.run(driver));
         Ok(Arc::new(Self {
             group,

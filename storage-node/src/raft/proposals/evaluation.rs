@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -16,6 +17,7 @@ use state_machine::partition::operations::wrong_epoch;
 use state_machine::partition::{CommandResult, Descriptor};
 
 use super::{EntryResult, ProposeError, QueuedProposal};
+use crate::admission::EntryLimits;
 use crate::memory::{Holder, Pools, Purpose, Reservation, UserId};
 use crate::raft::raft_state_machine::AppliedState;
 use crate::seams::{clock, runtime, threads};
@@ -35,6 +37,7 @@ pub struct EvaluationDriver {
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
     pools: Pools,
+    limits: Arc<EntryLimits>,
     /// The memory that the next evaluation must wait for.
     awaited: Option<(Tier, Holder)>,
     /// Absent until there are writes.
@@ -83,8 +86,9 @@ impl EvaluationDriver {
         engine: Arc<dyn StateEngine>,
         applied: Arc<AppliedState>,
         pools: Pools,
+        limits: Arc<EntryLimits>,
     ) -> Self {
-        Self { group, engine, applied, pools, awaited: None, evaluator: None }
+        Self { group, engine, applied, pools, limits, awaited: None, evaluator: None }
     }
 
     /// Whether it knows the effects of all entries in flight.
@@ -193,6 +197,8 @@ impl EvaluationDriver {
             writes,
             bounds: Bounds { now_ms, max_bytes, tier },
         };
+        let new_session_bytes = self.limits.new_session_bytes.load(Ordering::Relaxed);
+        job.evaluator.limit_new_sessions(Some(new_session_bytes).filter(|bytes| *bytes > 0));
         let failure = loop {
             let tier = job.bounds.tier;
             if tier > Tier::Inline && memory.is_none() {

@@ -44,6 +44,6 @@ async fn the_sessions_of_an_idle_partition_are_dropped_once_they_have_expired() 
     }
     assert_eq!(site.group.applied().sessions().count, 200);
     CLOCK_MS.set(1 + SESSION_TTL_MS);
-    site.group.trim_sessions(u64::MAX);
+    site.group.expire_retry_records();
     eventually("the sessions are dropped", || site.group.applied().sessions().count == 0).await;
 }

@@ -115,7 +115,11 @@ pub(super) fn begin(
                     }
                 }
                 group.operations.count_commands(&owned, &request.commands, request.encoded_len());
-                let write = WriteRequest::Operation { operation: OperationKind::Execute(request), no_space };
+                let write = WriteRequest::Operation {
+                    operation: OperationKind::Execute(request),
+                    user: permit.user().0,
+                    no_space,
+                };
                 let services = CommandServices { scripts: scripts.engine(), subscribers };
                 let response =
                     group.propose_with_services(write.into(), permit.pending_write(), Some(services));

@@ -40,7 +40,8 @@ impl PartitionState {
         let revisions = self.progress.counter..=self.progress.counter.saturating_add(u32::MAX.into());
         let is_next = revisions.contains(&effects.counter)
             && effects.writes.iter().all(|write| write.revision <= effects.counter)
-            && effects.messages.iter().all(|write| self.owns_message(write, effects.counter));
+            && effects.messages.iter().all(|write| self.owns_message(write, effects.counter))
+            && effects.request_ids.iter().all(|write| self.owns_bucket(write.bucket));
         let buckets: Option<Vec<Bucket>> =
             effects.writes.iter().map(|write| self.descriptor.bucket_of(&write.key)).collect();
         let Some(buckets) = buckets.filter(|_| has_base && is_next) else {
@@ -57,10 +58,11 @@ impl PartitionState {
         if let Some(clear) = &effects.clear {
             self.apply_clear(clear, effects.counter);
         }
+        effects.request_ids.into_iter().for_each(|write| self.store_request_id(write));
         let mut sessions = self.sessions.lock();
         for write in &effects.responses {
             if let Some(retry) = &write.retry {
-                sessions.remember(retry, &write.response, self.progress.clock_ms);
+                sessions.remember(retry, write.user, &write.response, self.progress.clock_ms);
             }
         }
         self.progress.counter = effects.counter;
@@ -71,9 +73,11 @@ impl PartitionState {
     /// Whether a message is in a bucket of this partition, and has a revision of its entry.
     fn owns_message(&self, write: &MessageWrite, counter: u64) -> bool {
         let MessagePosition { bucket, revision } = write.position.unwrap_or_default();
+        self.owns_bucket(bucket) && revision > self.progress.counter && revision <= counter
+    }
+
+    fn owns_bucket(&self, bucket: u32) -> bool {
         u16::try_from(bucket).is_ok_and(|bucket| self.descriptor.buckets.contains(Bucket(bucket)))
-            && revision > self.progress.counter
-            && revision <= counter
     }
 
     fn apply_message(&mut self, write: MessageWrite) {

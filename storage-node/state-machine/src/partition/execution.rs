@@ -39,6 +39,7 @@ mod native;
 mod proposal;
 mod redis;
 mod redis_store;
+mod retry_shares;
 mod store;
 mod transaction;
 

@@ -1,7 +1,7 @@
 //! The progress of a group, written in the same batch as the data that it applied.
 //!
 //! ```text
-//! format u8 (1) │ applied? u8 │ term u64 │ index u64 │ clock u64 │ counter u64 │ session watermark u64
+//! format u8 (1) │ applied? u8 │ term u64 │ index u64 │ clock u64 │ counter u64 │ request id period u64
 //!               │ history from u64 │ history bytes u64 │ last effects u64 │ has tree nodes or deadlines? u8
 //!               │ last message u64 │ messages from u64
 //! ```
@@ -25,8 +25,8 @@ pub struct Progress {
     pub clock_ms: u64,
     /// The source of versions and revisions. It grows by one with each change.
     pub counter: u64,
-    /// When the most recent session was last used that was dropped early.
-    pub session_watermark_ms: u64,
+    /// The last period in which a [request id](super::request_ids) was stored. 0: none is stored.
+    pub request_id_period: u64,
     /// Changes up to this revision are not kept. Later ones are, if the partition keeps history.
     pub history_from: u64,
     /// How many bytes of history were ever written. It never decreases: how much is kept follows
@@ -63,7 +63,7 @@ impl Progress {
     pub fn absorb(&mut self, other: &Self) {
         self.clock_ms = self.clock_ms.max(other.clock_ms);
         self.counter = self.counter.max(other.counter);
-        self.session_watermark_ms = self.session_watermark_ms.max(other.session_watermark_ms);
+        self.request_id_period = self.request_id_period.max(other.request_id_period);
         self.history_bytes = self.history_bytes.saturating_add(other.history_bytes);
         self.has_tree_nodes_or_deadlines |= other.has_tree_nodes_or_deadlines;
         self.last_message = self.last_message.max(other.last_message);
@@ -84,7 +84,7 @@ impl Progress {
         out.put_u64(index);
         out.put_u64(self.clock_ms);
         out.put_u64(self.counter);
-        out.put_u64(self.session_watermark_ms);
+        out.put_u64(self.request_id_period);
         out.put_u64(self.history_from);
         out.put_u64(self.history_bytes);
         out.put_u64(self.last_effects);
@@ -110,7 +110,7 @@ impl Progress {
             applied: present.then(|| LogPosition::new(term, index)),
             clock_ms: bytes.get_u64(),
             counter: bytes.get_u64(),
-            session_watermark_ms: bytes.get_u64(),
+            request_id_period: bytes.get_u64(),
             history_from: bytes.get_u64(),
             history_bytes: bytes.get_u64(),
             last_effects: bytes.get_u64(),
@@ -131,7 +131,7 @@ mod tests {
             applied: Some(LogPosition::new(2, 3)),
             clock_ms: 4,
             counter: 5,
-            session_watermark_ms: 6,
+            request_id_period: 6,
             history_from: 7,
             history_bytes: 8,
             last_effects: 9,

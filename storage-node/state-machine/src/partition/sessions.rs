@@ -3,7 +3,7 @@
 //! A session expires ten minutes after its last use, by the partition's clock. Clients retry a
 //! write for at most five minutes. So if a write may have been applied and its response is lost,
 //! this is always noticed, and the outcome is reported as unknown. There are two ways to lose a
-//! response: its session was dropped because there were too many, or the response was dropped
+//! response: its session was dropped because its user had too many, or the response was dropped
 //! because its session had too many.
 //!
 //! A first attempt may arrive after the response to its own retry was dropped. So the fact that a
@@ -17,12 +17,13 @@
 //! its own, which is written once.
 //!
 //! All sessions are in memory. If those of a node need too much, the leaders of its partitions drop
-//! the oldest ones with a command, so that all replicas drop the same.
+//! the oldest ones of the users that have the most. They do so with a command, so that all replicas drop the same.
+//! That never affects the writes of another user.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use placement::PartitionId;
 use prost::Message;
@@ -34,7 +35,7 @@ use proto::v1::{
 
 pub use self::pending::PendingSessions;
 use crate::engine::Changes;
-use crate::keys;
+use crate::keys::{self, GroupRecord};
 
 mod pending;
 
@@ -42,17 +43,19 @@ mod pending;
 pub const SESSION_TTL_MS: u64 = 10 * 60 * 1000;
 /// Clients retry a write for at most this long.
 pub const MAX_RETRY_AGE_MS: u64 = 5 * 60 * 1000;
-const MAX_SESSIONS: usize = 10_000;
 /// Limit on the applied writes of which only the fingerprint is stored. Beyond it, the outcome of
 /// writes as old as the oldest of them is unknown.
 const MAX_APPLIED_WRITES: usize = 4096;
 /// Larger responses are not stored, unless a node has numbered the write. A retry then gets an unknown outcome.
-const MAX_RESPONSE_BYTES: usize = 1024;
+pub(super) const MAX_RESPONSE_BYTES: usize = 1024;
 /// Limit on all responses of a session. A node acknowledges them with its next write.
 const MAX_SESSION_BYTES: usize = 24 << 20;
-/// The approximate memory of a session and of each write in it, without the stored responses.
-const SESSION_MEMORY: usize = 600;
-const WRITE_MEMORY: usize = 64;
+/// The memory of a session and of each write in it, without the stored responses. Most of a session is the first
+/// node of a B-tree, and its place in a hash table that has just grown.
+pub(super) const SESSION_MEMORY: usize = 900;
+const WRITE_MEMORY: usize = 80;
+/// The hash tables keep room for this many sessions.
+const MIN_CAPACITY: usize = 16;
 
 type ClientId = [u8; 16];
 /// A write of a client: its sequence number and its position in the batch.
@@ -72,12 +75,15 @@ pub struct Sessions {
     /// The records of large responses whose sessions were dropped or merged since the last write batch.
     obsolete_records: Vec<(ClientId, WriteId)>,
     memory: usize,
-    /// When the most recent session was last used that was dropped early.
-    pub watermark_ms: u64,
+    /// For each user, when the most recent of its sessions was last used that was dropped early.
+    watermarks_ms: BTreeMap<u64, u64>,
+    have_watermarks_changed: bool,
 }
 
 #[derive(Debug, Default)]
 struct ClientSession {
+    /// The users that have sent its writes, usually one. Its memory counts for the first.
+    users: Vec<u64>,
     lowest_unacknowledged: u64,
     dropped_up_to: u64,
     last_used_ms: u64,
@@ -108,26 +114,31 @@ pub struct SessionUsage {
 pub enum Verdict {
     /// It is new: apply it.
     Apply,
+    /// The same, and its response begins a session.
+    BeginSession,
     /// It was applied with this response.
     AlreadyApplied(OperationResult),
     /// It is unknown whether it was applied.
     Unknown(&'static str),
     /// Its sequence number belongs to another write.
     Reused,
+    /// Its request id belongs to another write.
+    ReusedRequestId,
 }
 
 impl Verdict {
     /// The result of a write that must not be applied. None: it must.
     pub fn into_result(self) -> Option<OperationResult> {
         match self {
-            Self::Apply => None,
+            Self::Apply | Self::BeginSession => None,
             Self::AlreadyApplied(answer) => Some(answer),
             Self::Unknown(why) => Some(unknown(why)),
             Self::Reused => Some(reused()),
+            Self::ReusedRequestId => Some(reused_request_id()),
         }
     }
 
-    fn replay(stored: &[u8]) -> Self {
+    pub(super) fn replay(stored: &[u8]) -> Self {
         OperationResult::decode(stored).map_or(Self::Unknown("its response is damaged"), Self::AlreadyApplied)
     }
 
@@ -143,23 +154,24 @@ impl Verdict {
 }
 
 impl Sessions {
-    /// No sessions, but with the watermark of those that were dropped early.
-    pub fn from_watermark(watermark_ms: u64) -> Self {
-        Self { watermark_ms, ..Self::default() }
+    /// No sessions, but with the watermark of those of a user that were dropped early.
+    pub fn from_watermark(user: u64, watermark_ms: u64) -> Self {
+        Self { watermarks_ms: [(user, watermark_ms)].into(), ..Self::default() }
     }
 
     /// Decides by the client's session how to handle a write.
-    pub fn judge(&self, retry: &Retry, clock_ms: u64) -> Verdict {
+    pub fn judge(&self, retry: &Retry, user: u64, clock_ms: u64) -> Verdict {
         let Ok(client) = ClientId::try_from(&retry.client[..]) else { return Verdict::Apply };
         if retry.age_ms > MAX_RETRY_AGE_MS {
             return Verdict::Unknown("it was first sent more than five minutes ago");
         }
         let again = retry.attempt > 0;
         let born_ms = clock_ms.saturating_sub(retry.age_ms);
-        let may_be_forgotten = again && self.watermark_ms >= born_ms;
+        let may_be_forgotten =
+            again && self.watermarks_ms.get(&user).is_some_and(|used_ms| *used_ms >= born_ms);
         let forgotten = Verdict::Unknown("the client's session was dropped");
         let Some(session) = self.by_client.get(&client) else {
-            return if may_be_forgotten { forgotten } else { Verdict::Apply };
+            return if may_be_forgotten { forgotten } else { Verdict::BeginSession };
         };
         let write = (retry.sequence, retry.batch_index);
         let known = session.fingerprint(&write);
@@ -180,9 +192,10 @@ impl Sessions {
     }
 
     /// Stores the result of [`stored_response`].
-    pub fn remember(&mut self, retry: &Retry, stored: &[u8], clock_ms: u64) {
+    pub fn remember(&mut self, retry: &Retry, user: u64, stored: &[u8], clock_ms: u64) {
         let Ok(client) = ClientId::try_from(&retry.client[..]) else { return };
         let session = self.by_client.entry(client).or_default();
+        session.add_user(user);
         // An entry often has many writes of one client.
         if session.last_used_ms != clock_ms || session.responses.is_empty() {
             self.by_use.remove(&(session.last_used_ms, client));
@@ -202,7 +215,7 @@ impl Sessions {
     /// Merges the sessions of an absorbed partition. Its clients send their writes here from now
     /// on.
     pub fn absorb(&mut self, other: Self) {
-        self.watermark_ms = self.watermark_ms.max(other.watermark_ms);
+        other.watermarks_ms.into_iter().for_each(|(user, used_ms)| self.raise_watermark(user, used_ms));
         for (client, theirs) in other.by_client {
             let session = self.by_client.entry(client).or_default();
             self.by_use.remove(&(session.last_used_ms, client));
@@ -214,27 +227,40 @@ impl Sessions {
         }
     }
 
-    /// Drops expired sessions, and the oldest ones over the limit.
+    /// Drops expired sessions, and the watermarks that no retry is as old as.
     pub fn expire(&mut self, clock_ms: u64) {
-        self.keep(MAX_SESSIONS, clock_ms);
+        let has_expired = |used_ms: u64| used_ms + SESSION_TTL_MS <= clock_ms;
+        while let Some(&(used_ms, client)) = self.by_use.first().filter(|(used_ms, _)| has_expired(*used_ms))
+        {
+            self.remove(used_ms, client);
+        }
+        if !self.watermarks_ms.is_empty() {
+            let expired = self.watermarks_ms.extract_if(.., |_, used_ms| has_expired(*used_ms)).count();
+            self.have_watermarks_changed |= expired > 0;
+        }
     }
 
-    /// Drops expired sessions, and the oldest ones over this number.
-    pub fn keep(&mut self, count: usize, clock_ms: u64) {
-        while let Some(&(used_ms, client)) = self.by_use.first() {
-            let over = self.by_client.len() > count;
-            if used_ms + SESSION_TTL_MS > clock_ms && !over {
-                return;
-            }
-            if over {
-                self.watermark_ms = self.watermark_ms.max(used_ms);
-            }
-            self.by_use.remove(&(used_ms, client));
-            let dropped = self.by_client.remove(&client).unwrap_or_default();
-            self.memory = self.memory.saturating_sub(dropped.memory);
-            self.obsolete_records.extend(dropped.records.into_iter().map(|write| (client, write)));
-            self.changed.insert(client);
+    /// Drops the oldest sessions of a user over this number.
+    pub fn keep(&mut self, user: u64, count: usize) {
+        let is_own = |client| self.by_client.get(client).is_some_and(|session| session.owner() == user);
+        let own = self.by_use.iter().rev().filter(|(_, client)| is_own(client));
+        let surplus: Vec<_> = own.skip(count).copied().collect();
+        for (used_ms, client) in surplus {
+            self.remove(used_ms, client).into_iter().for_each(|user| self.raise_watermark(user, used_ms));
         }
+    }
+
+    /// The usage of each user. It visits all sessions.
+    pub fn usage_by_user(&self) -> BTreeMap<u64, SessionUsage> {
+        let mut users = BTreeMap::<u64, SessionUsage>::new();
+        for session in self.by_client.values() {
+            let usage = users.entry(session.owner()).or_default();
+            usage.count += 1;
+            usage.bytes += session.memory;
+            usage.expires_at_ms =
+                usage.expires_at_ms.max(session.last_used_ms.saturating_add(SESSION_TTL_MS));
+        }
+        users
     }
 
     /// The number of sessions, and their approximate memory.
@@ -246,7 +272,10 @@ impl Sessions {
 
     /// Adds the changed sessions to a write batch.
     pub fn drain_into(&mut self, group: PartitionId, changes: &mut Changes) {
-        for (client, write) in self.obsolete_records.drain(..) {
+        if std::mem::take(&mut self.have_watermarks_changed) {
+            self.write_watermarks(group, changes);
+        }
+        for (client, write) in std::mem::take(&mut self.obsolete_records) {
             changes.delete(keys::session_response(group, &client, write));
         }
         for client in self.changed.drain() {
@@ -262,6 +291,19 @@ impl Sessions {
             self.memory += session.memory;
             changes.put(key, encoded);
         }
+        if self.by_client.capacity() > 2 * self.by_client.len() + MIN_CAPACITY {
+            self.by_client.shrink_to_fit();
+            self.changed.shrink_to_fit();
+        }
+    }
+
+    /// Loads the record of the watermarks. An error says why it is damaged.
+    pub fn load_watermarks(&mut self, mut record: &[u8]) -> Result<(), String> {
+        while !record.is_empty() {
+            let mut next = || record.try_get_u64().map_err(|error| error.to_string());
+            self.watermarks_ms.insert(next()?, next()?);
+        }
+        Ok(())
     }
 
     /// Loads the next record, in the order of the keys. An error says why it is damaged.
@@ -279,6 +321,31 @@ impl Sessions {
         Ok(())
     }
 
+    fn write_watermarks(&self, group: PartitionId, changes: &mut Changes) {
+        let key = keys::group_record(group, GroupRecord::SessionWatermarks);
+        if self.watermarks_ms.is_empty() {
+            return changes.delete(key);
+        }
+        let numbers = self.watermarks_ms.iter().flat_map(|(user, used_ms)| [*user, *used_ms]);
+        changes.put(key, numbers.flat_map(u64::to_be_bytes).collect());
+    }
+
+    fn raise_watermark(&mut self, user: u64, used_ms: u64) {
+        let watermark_ms = self.watermarks_ms.entry(user).or_default();
+        *watermark_ms = used_ms.max(*watermark_ms);
+        self.have_watermarks_changed = true;
+    }
+
+    /// Returns the users of the session.
+    fn remove(&mut self, used_ms: u64, client: ClientId) -> Vec<u64> {
+        self.by_use.remove(&(used_ms, client));
+        let dropped = self.by_client.remove(&client).unwrap_or_default();
+        self.memory = self.memory.saturating_sub(dropped.memory);
+        self.obsolete_records.extend(dropped.records.into_iter().map(|write| (client, write)));
+        self.changed.insert(client);
+        dropped.users
+    }
+
     fn load_session(&mut self, client: ClientId, bytes: &[u8]) -> Result<(), prost::DecodeError> {
         let stored = Session::decode(bytes)?;
         let mut answers = BTreeMap::new();
@@ -290,6 +357,7 @@ impl Sessions {
             }
         }
         let mut session = ClientSession {
+            users: stored.users,
             lowest_unacknowledged: stored.lowest_unacknowledged,
             dropped_up_to: stored.dropped_up_to,
             last_used_ms: stored.last_used_ms,
@@ -307,6 +375,17 @@ impl Sessions {
 }
 
 impl ClientSession {
+    /// The user for whom its memory counts.
+    fn owner(&self) -> u64 {
+        self.users.first().copied().unwrap_or_default()
+    }
+
+    fn add_user(&mut self, user: u64) {
+        if !self.users.contains(&user) {
+            self.users.push(user);
+        }
+    }
+
     /// The fingerprint of an applied write, if it is still stored.
     fn fingerprint(&self, write: &WriteId) -> Option<u32> {
         let answered = self.responses.get(write).map(|(fingerprint, _)| fingerprint);
@@ -336,6 +415,7 @@ impl ClientSession {
     }
 
     fn absorb(&mut self, other: Self) {
+        other.users.iter().for_each(|user| self.add_user(*user));
         self.lowest_unacknowledged = self.lowest_unacknowledged.max(other.lowest_unacknowledged);
         self.dropped_up_to = self.dropped_up_to.max(other.dropped_up_to);
         self.last_used_ms = self.last_used_ms.max(other.last_used_ms);
@@ -399,6 +479,7 @@ impl ClientSession {
             dropped_up_to: self.dropped_up_to,
             last_used_ms: self.last_used_ms,
             responses: answers,
+            users: self.users.clone(),
         };
         session.encode_to_vec().into()
     }
@@ -426,6 +507,11 @@ pub fn reused() -> OperationResult {
     let message = "this request was not applied, because another write has its client id and sequence number: two \
                    processes share one client, as after a fork or where a machine was restored from a snapshot; \
                    create a client in each of them";
+    Failure::new(Reason::SequenceReused, message).into()
+}
+
+fn reused_request_id() -> OperationResult {
+    let message = "this idempotency key was already used for another request: use a new key for each request";
     Failure::new(Reason::SequenceReused, message).into()
 }
 

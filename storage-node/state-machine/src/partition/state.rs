@@ -85,7 +85,10 @@ impl PartitionState {
         };
         let history = History::load(group, settings.as_ref(), state)?;
         let indexes = Indexes::load(group, settings.as_ref(), state)?;
-        let mut sessions = Sessions::from_watermark(progress.session_watermark_ms);
+        let mut sessions = Sessions::default();
+        if let Some(bytes) = state.get(&keys::group_record(group, GroupRecord::SessionWatermarks))? {
+            sessions.load_watermarks(&bytes).map_err(|why| damaged("the watermarks of the sessions", why))?;
+        }
         let mut walk = state.iterate(&keys::sessions_of(group), false)?;
         while let Some((key, value)) = walk.current() {
             sessions.load(key, value).map_err(|why| damaged("a session", why))?;
@@ -154,7 +157,9 @@ impl PartitionState {
             state.write(self.take_changes())?;
         }
         // Advance the clock first: keys expire by the time of the entry.
-        self.progress.clock_ms = self.progress.clock_ms.max(batch.clock_ms);
+        let earlier_ms = self.progress.clock_ms;
+        self.progress.clock_ms = earlier_ms.max(batch.clock_ms);
+        self.expire_request_ids(earlier_ms);
         self.sessions.lock().expire(self.progress.clock_ms);
         self.skip_to_version_floor();
         for command in &batch.commands {
@@ -192,7 +197,6 @@ impl PartitionState {
         }
         self.history.end_entry(&self.descriptor, &mut self.progress, &mut self.direct);
         self.skip_to_version_floor();
-        self.progress.session_watermark_ms = self.sessions.lock().watermark_ms;
         self.progress.applied = Some(id);
         for (position, command) in reshaping {
             let done = self.reshape(&command, id.index, state)?;
@@ -241,7 +245,7 @@ impl PartitionState {
                 Some(CommandResult::Done)
             }
             Some(command::Command::TrimSessions(trim)) => {
-                self.sessions.lock().keep(trim.keep as usize, self.progress.clock_ms);
+                self.sessions.lock().keep(trim.user, trim.keep as usize);
                 Some(CommandResult::Done)
             }
             Some(command::Command::TrimHistory(trim)) => {

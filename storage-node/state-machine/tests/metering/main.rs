@@ -19,11 +19,15 @@ mod table;
 use std::collections::BTreeSet;
 
 use arguments::{Arguments, Shape};
+use placement::PartitionId;
+use proto::v1::Retry;
 use proto::{OperationKind, ResultKind};
 use serde_json::json;
+use state_machine::engine::Changes;
 use state_machine::json::schema::Schema;
 use state_machine::json::text::Json;
 use state_machine::partition::execution::GROWTH_ALLOWANCE_BYTES;
+use state_machine::partition::sessions::Sessions;
 use table::{Outcome, Table};
 
 /// Real memory may be this multiple of the charged bytes: a buffer that doubles has three times its contents for a
@@ -124,6 +128,30 @@ fn the_references_of_a_schema_take_no_memory_in_a_validation() {
     assert!(peak_bytes(&schema) <= peak_bytes(&without_references) + FREE_BYTES);
 }
 
+#[test]
+fn client_sessions_count_the_memory_that_they_hold() {
+    // A hash table has just grown with 3,585 entries.
+    for (clients, writes, kept) in [(3_584, 1, 3_584), (3_585, 1, 3_585), (100, 200, 100), (5_000, 1, 100)] {
+        let mut sessions = Sessions::default();
+        let held = allocation_counter::measure(|| {
+            for (client, sequence) in (0..clients).flat_map(|client| (1..=writes).map(move |at| (client, at)))
+            {
+                let retry =
+                    Retry { client: u128::to_be_bytes(client).to_vec().into(), sequence, ..Retry::default() };
+                sessions.remember(&retry, 0, &[0; 8], 1);
+            }
+            sessions.keep(0, kept);
+            sessions.drain_into(PartitionId(1), &mut Changes::default());
+        });
+        let held = held.bytes_current as usize;
+        let counted = sessions.usage().bytes;
+        assert!(
+            (held..2 * held).contains(&counted),
+            "{kept} sessions hold {held} bytes, but count {counted}"
+        );
+    }
+}
+
 fn check_all(shape: Shape) {
     let mut table = Table::new(shape);
     let mut violations = Vec::new();
@@ -181,7 +209,12 @@ fn check_growth(table: &mut Table, generator: &Generator, arguments: &mut Argume
     table.reset();
     let mut before = table.stored();
     for round in 0..MAX_GROWING_ROUNDS {
-        table.run((generator.generate)(arguments), true);
+        let mut request = (generator.generate)(arguments);
+        if let Some(retry) = request.retry_mut() {
+            *retry =
+                Some(Retry { client: vec![round as u8; 16].into(), of_request_id: true, ..Retry::default() });
+        }
+        table.run(request, true);
         let after = table.stored();
         if after.charged_bytes > GROWTH_ALLOWANCE_BYTES {
             return Some(format!("a table without space grows by {}", after.charged_bytes));

@@ -83,8 +83,7 @@ impl Table {
                 IndexSettings { id: 1, name: "a".into(), path: "$.a[*]".into(), ..IndexSettings::default() };
             let indexes = if shape == Shape::Indexed { vec![index] } else { Vec::new() };
             let history = Some(HistorySettings { before: true, backup: true, ..HistorySettings::default() });
-            let settings =
-                Some(TableSettings { version: 1, indexes, history, ..TableSettings::default() });
+            let settings = Some(TableSettings { version: 1, indexes, history, ..TableSettings::default() });
             let configure = Command::Configure(Configure { settings }).into();
             table.partition.propose(&[configure], NOW_MS, &*table.engine, &mut Vec::new()).unwrap();
         }
@@ -143,7 +142,7 @@ impl Table {
     /// Evaluates and applies a request.
     pub fn run(&mut self, operation: OperationKind, is_full: bool) -> Outcome {
         let no_space = is_full.then(|| Box::new(Failure::new(Reason::StorageQuota, "the table is full")));
-        let requests = [WriteRequest::Operation { operation, no_space }];
+        let requests = [WriteRequest::Operation { operation, user: 0, no_space }];
         let (mut entry, evaluation) = measure(|| {
             self.partition.evaluate(
                 &mut self.evaluator,

@@ -25,7 +25,7 @@ use super::body::{self, Media};
 use super::problem::{Kind, Problem};
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, Encoding};
-use super::{Api, ApiResult, json};
+use super::{Api, ApiResult, idempotency, json};
 use crate::connection_memory::OPERATION_BYTES;
 use crate::http::connection::MemoryAccount;
 
@@ -163,7 +163,7 @@ async fn batch(api: Api, request: Request) -> ApiResult {
     let body =
         body::read_for(&api, &table, &parts, body, Api::max_json_bytes(api.config().max_batch_bytes)).await?;
     let kinds = parse_operations(&body, ttl, api.config().max_batch_operations)?;
-    let retry = api.idempotency_keys().retry(&parts, &body)?;
+    let retry = idempotency::retry(&parts, &body)?;
     drop(body);
     body::reserve(&parts, kinds.len() * OPERATION_BYTES)?;
     let is_idempotent = retry.is_some();

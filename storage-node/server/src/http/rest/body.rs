@@ -96,7 +96,7 @@ pub fn check_write(api: &Api, table: &str, key: &[u8], parts: &Parts) -> Result<
         return Ok(());
     }
     let action = Action::Keys { table, prefix: key, right: Right::Write };
-    Ok(api.shared.operations.node().access.check(Protocol::Http, &api.caller, action)?)
+    Ok(api.operations.node().access.check(Protocol::Http, &api.caller, action)?)
 }
 
 async fn await_turn(parts: &Parts, turn: Option<PendingTurn>) {

@@ -43,7 +43,7 @@ async fn status(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
     let request = StatusRequest { source: StatusSource::AnyNode.into() };
     // A node responds to this also while it belongs to no cluster.
-    let status = api.shared.operations.node().admin(&api.context(), request).await?;
+    let status = api.operations.node().admin(&api.context(), request).await?;
     json(StatusCode::OK, &StatusView::from(status))
 }
 

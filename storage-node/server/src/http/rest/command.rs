@@ -19,7 +19,7 @@ use super::body::{self, Media};
 use super::problem::{Kind, Problem};
 use super::url::{self, Query};
 use super::values::{self, Encoding};
-use super::{Api, ApiResult, json};
+use super::{Api, ApiResult, idempotency, json};
 use crate::http::connection::MemoryAccount;
 use crate::redis_commands;
 
@@ -75,10 +75,10 @@ async fn command(api: Api, request: Request) -> ApiResult {
     let count = values::read_json::<ArgumentCount>(&body)?.command.len();
     body::reserve(&parts, count * ARGUMENT_BYTES)?;
     let arguments = parse_arguments(&body)?;
-    let retry = api.idempotency_keys().retry(&parts, &body)?;
+    let retry = idempotency::retry(&parts, &body)?;
     drop(body);
     api.member()?;
-    let operations = api.shared.operations.with_caller(api.caller.clone());
+    let operations = api.operations.with_caller(api.caller.clone());
     let context = api.context();
     let account = parts.extensions.get::<MemoryAccount>();
     let reserve = |bytes: usize| account.map_or(Ok(()), |account| account.grow(bytes));

@@ -26,7 +26,7 @@ use super::patch;
 use super::problem::{Kind, Problem};
 use super::url::{self, Query};
 use super::values::{self, Encoding, ItemView, StoredValue};
-use super::{Api, ApiResult, json, prefers_bytes};
+use super::{Api, ApiResult, idempotency, json, prefers_bytes};
 
 /// The value to write to a key.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -244,7 +244,7 @@ async fn put(api: &Api, parts: &Parts, body: Body, key: Bytes, query: &Query) ->
         return Err(Problem::invalid("keepTtl and ttl exclude each other: give only one of them"));
     }
     let ttl_ms = ttl.map(values::ttl_ms).transpose()?.unwrap_or(0);
-    let retry = api.idempotency_keys().retry(parts, &body)?;
+    let retry = idempotency::retry(parts, &body)?;
     let must_be_new = is_absent(condition.as_ref());
     let (shown_key, key64) = views::key_members(&key);
     let content = content.into();
@@ -276,7 +276,7 @@ async fn delete(api: &Api, parts: &Parts, key: Bytes) -> ApiResult {
         ));
     }
     let table = url::table_in(url::full_path(parts))?;
-    let retry = api.idempotency_keys().retry(parts, &[])?;
+    let retry = idempotency::retry(parts, &[])?;
     let (shown_key, key64) = views::key_members(&key);
     let conditional = condition.is_some();
     let done = api.run(DeleteRequest { table, key, condition, retry }).await?;

@@ -13,7 +13,7 @@ use super::conditions::{Conditions, Representation, entity_tag};
 use super::keys::Written;
 use super::problem::{Kind, Problem};
 use super::url::{self, Query};
-use super::{Api, ApiResult, json};
+use super::{Api, ApiResult, idempotency, json};
 
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const JSON_PATCH: &str = "application/json-patch+json";
@@ -61,7 +61,7 @@ async fn patch(api: &Api, parts: &Parts, body: Body, key: Bytes) -> ApiResult {
     let table = url::table_in(url::full_path(parts))?;
     body::check_write(api, &table, &key, parts)?;
     let body = body::read_for(api, &table, parts, body, api.config().max_value_bytes).await?;
-    let retry = api.idempotency_keys().retry(parts, &body)?;
+    let retry = idempotency::retry(parts, &body)?;
     let (shown_key, key64) = views::key_members(&key);
     let change = Some(as_change(body));
     let modify = ModifyRequest { table, key, change, retry, condition, ..ModifyRequest::default() };

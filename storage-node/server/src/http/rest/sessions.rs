@@ -106,7 +106,7 @@ fn view(api: &Api) -> SessionView {
         Caller::User(login) => Some(login.name.clone()),
         Caller::Anonymous | Caller::System => None,
     };
-    let policy = api.shared.operations.node().access.policy();
+    let policy = api.operations.node().access.policy();
     let grants = user.as_ref().map(|name| {
         let grants = policy.users.get(name).into_iter().flat_map(|user| &user.grants);
         grants.map(GrantView::from).collect()

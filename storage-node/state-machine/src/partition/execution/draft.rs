@@ -322,7 +322,8 @@ impl Draft {
 
     /// The number of messages before those of the current unit.
     fn committed_message_count(&self) -> usize {
-        self.messages.partition_point(|write| write.position.is_some_and(|at| at.revision <= self.committed_counter))
+        self.messages
+            .partition_point(|write| write.position.is_some_and(|at| at.revision <= self.committed_counter))
     }
 
     fn committed_tree_node(&self, id: &TreeNodeId) -> Option<&Option<Bytes>> {

@@ -13,11 +13,13 @@ use proto::v1::{
 use super::draft::{EffectSize, LOOKUP_BYTES};
 use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, MeteredResult, Stop, Tier};
 use super::native::NativeUnit;
+use super::retry_shares::RetryShares;
 use super::store::Writer;
 use super::{Host, Interruption, ReadView, WriteRequest, redis};
 use crate::keys;
 use crate::partition::ItemOrder;
-use crate::partition::sessions::{PendingSessions, stored_response};
+use crate::partition::request_ids::{self, PendingRequestIds};
+use crate::partition::sessions::{PendingSessions, SESSION_MEMORY, Verdict, stored_response};
 
 /// A batch or an expiry begins no further operation after this much work, so that other requests get their turn.
 const MAX_BATCH_WORK_BYTES: usize = MAX_WORK_BYTES / 4;
@@ -28,10 +30,24 @@ pub(super) struct EntryBuilder<'a> {
     pub view: ReadView<'a>,
     pub host: Host<'a>,
     pub writer: Writer<'a>,
+    pub user: u64,
     pub sessions: &'a mut PendingSessions,
+    pub request_ids: &'a mut PendingRequestIds,
+    pub retry_shares: &'a mut RetryShares,
+    /// That of the current operation.
+    pub retry_record: RetryRecord,
     pub request: &'a mut RequestProgress,
     /// A clear ends the entry.
     pub clear: &'a mut Option<ClearBuckets>,
+}
+
+/// Where the response to an operation is stored.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RetryRecord {
+    None,
+    Session,
+    NewSession,
+    RequestId(Bucket),
 }
 
 /// What a request has done so far. After an interruption, it continues from here in a higher tier.
@@ -58,7 +74,7 @@ impl EntryBuilder<'_> {
             WriteRequest::Operation { operation, .. } => operation,
             WriteRequest::Expire(keys) => return self.expire(keys),
         };
-        if let Some(response) = self.duplicate(operation) {
+        if let Some(response) = self.admit(operation)? {
             return Ok(response);
         }
         match operation {
@@ -73,10 +89,14 @@ impl EntryBuilder<'_> {
     fn execute(&mut self, request: &ExecuteRequest) -> Response {
         let counter = self.writer.draft.counter;
         let response = redis::write(request, self.view, &mut self.writer, self.host)?.into();
+        let has_effects = self.writer.draft.counter > counter;
+        if !has_effects && let Some(failure) = self.no_space_for_request_id() {
+            return Ok(failure);
+        }
         // A request without effects may run again. But once a retry has its response, the first attempt must not
         // run, however late it arrives.
-        let has_effects = self.writer.draft.counter > counter;
-        self.remember(request.retry.as_ref().filter(|retry| retry.attempt > 0 || has_effects), &response);
+        let is_final = |retry: &&Retry| has_effects || retry.attempt > 0 || retry.of_request_id;
+        self.remember(request.retry.as_ref().filter(is_final), &response);
         Ok(response)
     }
 
@@ -87,14 +107,14 @@ impl EntryBuilder<'_> {
             if !is_first && !self.has_room()? {
                 break;
             }
-            match self.duplicate(operation).map_or_else(|| self.operation(operation), Ok) {
+            match self.admit(operation).transpose().unwrap_or_else(|| self.operation(operation)) {
                 // The earlier operations have effects. So an error is reported when this one is sent again.
                 Err(Interruption::NoRoom | Interruption::State(_)) if !is_first => break,
                 result => self.request.results.push(result?),
             }
         }
         for operation in batch.inner().skip(self.request.results.len()) {
-            let result = self.duplicate(operation).unwrap_or_else(deferred);
+            let result = self.admit(operation).ok().flatten().unwrap_or_else(deferred);
             self.request.results.push(result);
         }
         Ok(BatchResponse { results: std::mem::take(&mut self.request.results), applied: true }.into())
@@ -108,6 +128,9 @@ impl EntryBuilder<'_> {
             Err(Stop::Rejected(failure)) => {
                 // A failed write changed nothing, and may run again. But the rollback of a transaction is final.
                 let retry = operation.retry().filter(|_| failure.failed_operation().is_some());
+                if let Some(failure) = retry.and_then(|_| self.no_space_for_request_id()) {
+                    return Ok(failure);
+                }
                 let response = failure.into();
                 self.remember(retry, &response);
                 Ok(response)
@@ -226,9 +249,48 @@ impl EntryBuilder<'_> {
         operation.key().map_or_else(|| operation.keys().into_iter().all(is_owned), is_owned)
     }
 
-    /// The response to a write that must not run, because it may have been applied.
-    fn duplicate(&self, operation: &OperationKind) -> Option<OperationResult> {
-        self.sessions.judge(operation.retry()?, self.view.clocks.partition_ms).into_result()
+    /// Begins an operation. Returns its response if it must not run: it may have been applied, or its user has no
+    /// room for a further retry record.
+    fn admit(&mut self, operation: &OperationKind) -> Result<Option<OperationResult>, Interruption> {
+        self.retry_record = RetryRecord::None;
+        self.writer.stores_request_id = false;
+        let Some(retry) = operation.retry().filter(|_| may_change_data(operation)) else { return Ok(None) };
+        let clock_ms = self.view.clocks.partition_ms;
+        let (verdict, share) = if retry.of_request_id {
+            (self.judge_request_id(operation, retry)?, Some(&self.retry_shares.request_ids))
+        } else {
+            let verdict = self.sessions.judge(retry, self.user, clock_ms);
+            // The requests in progress bound the sessions of nodes.
+            let is_new = matches!(verdict, Verdict::BeginSession) && !retry.of_node;
+            self.retry_record = if is_new { RetryRecord::NewSession } else { RetryRecord::Session };
+            (verdict, is_new.then_some(&self.retry_shares.sessions))
+        };
+        Ok(verdict.into_result().or_else(|| share?.check(self.user, clock_ms).err().map(Into::into)))
+    }
+
+    fn judge_request_id(
+        &mut self,
+        operation: &OperationKind,
+        retry: &Retry,
+    ) -> Result<Verdict, Interruption> {
+        let ReadView { descriptor, state, clocks, .. } = self.view;
+        let bucket = match operation {
+            OperationKind::Clear(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
+            _ => operation.first_key().and_then(|key| descriptor.bucket_of(key)),
+        };
+        let bucket =
+            bucket.filter(|bucket| descriptor.buckets.contains(*bucket)).ok_or(Interruption::NotOwned)?;
+        self.retry_record = RetryRecord::RequestId(bucket);
+        self.writer.stores_request_id = true;
+        self.writer.cost.work_bytes += 2 * LOOKUP_BYTES;
+        self.request_ids
+            .judge(retry, (descriptor.table, bucket), clocks.partition_ms, state)
+            .map_err(Interruption::State)
+    }
+
+    /// The response to an operation without effects, if the table has no space for its request id.
+    fn no_space_for_request_id(&self) -> Option<OperationResult> {
+        self.writer.no_space_for_request_id(self.writer.growth_bytes.get()).cloned().map(Into::into)
     }
 
     fn remember(&mut self, retry: Option<&Retry>, response: &OperationResult) {
@@ -238,8 +300,40 @@ impl EntryBuilder<'_> {
     }
 
     fn log_response(&mut self, retry: &Retry, stored: Bytes) {
-        self.writer.draft.entry_size.logged += RESPONSE_OVERHEAD_BYTES + stored.len();
-        self.sessions.remember(retry, stored);
+        let clock_ms = self.view.clocks.partition_ms;
+        let response_bytes = stored.len();
+        match self.retry_record {
+            RetryRecord::None => return,
+            RetryRecord::Session => self.sessions.remember(retry, self.user, stored),
+            RetryRecord::NewSession => {
+                self.retry_shares.sessions.add(self.user, SESSION_MEMORY + response_bytes, clock_ms);
+                self.sessions.remember(retry, self.user, stored);
+            }
+            RetryRecord::RequestId(bucket) => {
+                let bytes = request_ids::RECORD_OVERHEAD_BYTES + response_bytes;
+                self.retry_shares.request_ids.add(self.user, bytes, clock_ms);
+                self.writer.charge_request_id(bytes);
+                self.request_ids.remember(retry, bucket, &stored);
+            }
+        }
+        self.writer.draft.entry_size.logged += RESPONSE_OVERHEAD_BYTES + response_bytes;
+    }
+}
+
+/// Any other operation can run again, and needs no retry record. So a user who may only read stores none.
+fn may_change_data(operation: &OperationKind) -> bool {
+    match operation {
+        OperationKind::Get(_) | OperationKind::Exists(_) => false,
+        OperationKind::Batch(_) | OperationKind::Txn(_) => operation.inner().any(may_change_data),
+        OperationKind::Execute(request) => request
+            .environment
+            .as_ref()
+            .is_none_or(|caller| caller.user.is_empty() || !caller.writable.is_empty()),
+        OperationKind::Put(_)
+        | OperationKind::Delete(_)
+        | OperationKind::Modify(_)
+        | OperationKind::Copy(_)
+        | OperationKind::Clear(_) => true,
     }
 }
 

@@ -13,8 +13,9 @@ use proto::v1::effects::Base;
 use proto::v1::{ClearBuckets, Effects, Result as OperationResult, TableSettings};
 
 use super::draft::{Draft, EffectSize};
-use super::entry::{EntryBuilder, RequestProgress};
+use super::entry::{EntryBuilder, RequestProgress, RetryRecord};
 use super::meter::{Cost, Tier};
+use super::retry_shares::RetryShares;
 use super::store::Writer;
 use super::{Host, Interruption, ReadView, WriteRequest};
 use crate::engine::{PinnedState, StateError, StateResult};
@@ -23,6 +24,7 @@ use crate::partition::descriptor::Descriptor;
 use crate::partition::indexes::Indexes;
 use crate::partition::progress::Progress;
 use crate::partition::read::Clocks;
+use crate::partition::request_ids::PendingRequestIds;
 use crate::partition::sessions::{PendingSessions, SharedSessions};
 use crate::partition::value_constraint::ValueConstraint;
 
@@ -40,6 +42,7 @@ pub struct Evaluator {
     growth_bytes: Cell<usize>,
     /// The same, without the entry that is being evaluated.
     proposed_growth_bytes: usize,
+    retry_shares: RetryShares,
     chain: Option<Chain>,
 }
 
@@ -93,6 +96,7 @@ struct Chain {
     base: Base,
     draft: Draft,
     sessions: PendingSessions,
+    request_ids: PendingRequestIds,
     bytes: usize,
     entry: OpenEntry,
 }
@@ -115,8 +119,14 @@ impl Evaluator {
             settings: DecodedSettings::default(),
             growth_bytes: Cell::new(0),
             proposed_growth_bytes: 0,
+            retry_shares: RetryShares::default(),
             chain: None,
         }
+    }
+
+    /// Sets the memory that the new client sessions of a user may take in a second. None: there is no limit.
+    pub fn limit_new_sessions(&mut self, bytes: Option<u64>) {
+        self.retry_shares.sessions.share_bytes = bytes;
     }
 
     /// Whether another entry can follow those in flight.
@@ -159,7 +169,7 @@ impl Evaluator {
         };
         chain.clock_ms = chain.clock_ms.max(bounds.now_ms);
         for request in requests.skip(chain.entry.responses.len()) {
-            chain.add(request, &self.growth_bytes, bounds.tier, host)?;
+            chain.add(request, &self.growth_bytes, &mut self.retry_shares, bounds.tier, host)?;
             let bytes = chain.draft.entry_size.total() + chain.entry.response_bytes;
             if bytes >= bounds.max_bytes || chain.entry.clear.is_some() || host.is_late() {
                 break;
@@ -192,6 +202,7 @@ impl Evaluator {
         }
         let DecodedSettings { settings, constraint, .. } = &self.settings;
         let indexes = Indexes::load(group, settings.as_ref(), &*state)?;
+        self.retry_shares.configure(settings.as_ref(), &descriptor);
         progress.counter = progress.counter.max(descriptor.version_floor);
         Ok(Chain {
             state,
@@ -200,6 +211,7 @@ impl Evaluator {
             base: Base::AfterIndex(progress.applied_index()),
             draft: Draft::new(&progress, settings.as_ref(), Arc::clone(constraint), indexes),
             sessions: PendingSessions::new(pinned.sessions),
+            request_ids: PendingRequestIds::default(),
             bytes: 0,
             entry: OpenEntry::default(),
         })
@@ -212,6 +224,7 @@ impl Chain {
         &mut self,
         request: &WriteRequest,
         growth_bytes: &Cell<usize>,
+        retry_shares: &mut RetryShares,
         tier: Tier,
         host: Host<'_>,
     ) -> Result<(), Interruption> {
@@ -239,8 +252,18 @@ impl Chain {
                 tier,
             },
             host,
-            writer: Writer { draft: &mut self.draft, no_space, growth_bytes, cost: &mut entry.cost },
+            writer: Writer {
+                draft: &mut self.draft,
+                no_space,
+                growth_bytes,
+                stores_request_id: false,
+                cost: &mut entry.cost,
+            },
+            user: request.user().unwrap_or_default(),
             sessions: &mut self.sessions,
+            request_ids: &mut self.request_ids,
+            retry_shares,
+            retry_record: RetryRecord::None,
             request: &mut progress,
             clear: &mut entry.clear,
         };
@@ -264,6 +287,7 @@ impl Chain {
             id,
             base: Some(std::mem::replace(&mut self.base, Base::AfterEffects(id))),
             responses: self.sessions.take_entry(),
+            request_ids: self.request_ids.take_entry(),
             writes: self.draft.take_entry(random),
             counter: self.draft.counter,
             messages: std::mem::take(&mut self.draft.messages),

@@ -19,6 +19,8 @@ pub enum Proposal {
 pub enum WriteRequest {
     Operation {
         operation: OperationKind,
+        /// The id of the user, whose shares the write uses. It grants no right.
+        user: u64,
         /// Why the data must not grow: a disk is nearly full, or the table has reached its quota.
         no_space: Option<Box<Failure>>,
     },
@@ -32,7 +34,7 @@ impl Proposal {
 
     /// An operation on a table that has space.
     pub fn operation(operation: impl Into<OperationKind>) -> Self {
-        Self::Write(WriteRequest::Operation { operation: operation.into(), no_space: None })
+        Self::Write(WriteRequest::Operation { operation: operation.into(), user: 0, no_space: None })
     }
 
     pub fn write(&self) -> Option<&WriteRequest> {
@@ -54,6 +56,11 @@ impl Proposal {
 }
 
 impl WriteRequest {
+    /// None: the node itself has made the request.
+    pub fn user(&self) -> Option<u64> {
+        if let Self::Operation { user, .. } = self { Some(*user) } else { None }
+    }
+
     pub fn has_script(&self) -> bool {
         matches!(self, Self::Operation { operation: OperationKind::Execute(request), .. } if has_script(request))
     }

@@ -23,9 +23,13 @@ use crate::keys::{self, KeyRange};
 use crate::partition::operations::is_worth_a_touch;
 use crate::partition::overlay::read_item;
 use crate::partition::removals::Removals;
+use crate::partition::request_ids;
+use crate::partition::sessions::MAX_RESPONSE_BYTES;
 
 /// By how much a partition may grow while it has no space. Consumers need that to empty their queues.
 pub const GROWTH_ALLOWANCE_BYTES: usize = 1 << 20;
+/// The largest record of a request id.
+const MAX_REQUEST_ID_BYTES: usize = request_ids::RECORD_OVERHEAD_BYTES + MAX_RESPONSE_BYTES;
 /// The memory of a key in a list of keys, without its contents.
 const LISTED_KEY_BYTES: usize = 128;
 
@@ -48,6 +52,8 @@ pub(super) struct Writer<'a> {
     pub no_space: Option<&'a Failure>,
     /// The growth of the partition since it has no space.
     pub growth_bytes: &'a Cell<usize>,
+    /// Whether the response of the current operation is stored for its request id.
+    pub stores_request_id: bool,
     /// Receives the cost of each unit.
     pub cost: &'a mut Cost,
 }
@@ -61,9 +67,24 @@ impl Writer<'_> {
             draft: self.draft,
             no_space: self.no_space,
             growth_bytes: self.growth_bytes,
+            stores_request_id: self.stores_request_id,
             cost: self.cost,
         });
         store
+    }
+
+    /// The error if the table has no space for the request id of an operation that deletes nothing.
+    pub fn no_space_for_request_id(&self, growth_bytes: usize) -> Option<&Failure> {
+        self.no_space.filter(|_| {
+            self.stores_request_id && growth_bytes + MAX_REQUEST_ID_BYTES > GROWTH_ALLOWANCE_BYTES
+        })
+    }
+
+    /// Counts a stored request id. That of a delete passes also if the allowance is used up.
+    pub fn charge_request_id(&self, bytes: usize) {
+        if self.no_space.is_some() {
+            self.growth_bytes.set((self.growth_bytes.get() + bytes).min(GROWTH_ALLOWANCE_BYTES));
+        }
     }
 }
 
@@ -97,7 +118,9 @@ impl<'a> PartitionStore<'a> {
         if let Some(failure) = writer.no_space {
             let growth = writer.draft.growth(self.view, writer.growth_bytes.get(), &self.meter)?;
             let total = writer.growth_bytes.get().saturating_add_signed(growth.total());
-            if total > GROWTH_ALLOWANCE_BYTES {
+            if total > GROWTH_ALLOWANCE_BYTES
+                || growth.data >= 0 && writer.no_space_for_request_id(total).is_some()
+            {
                 return Err(failure.clone().into());
             }
             writer.growth_bytes.set(total);

@@ -18,6 +18,7 @@ use crate::watch::reader;
 use crate::watch::resume_token::RangePosition;
 
 mod limits;
+mod retry_records;
 mod space;
 mod storage;
 mod write_path;
@@ -27,13 +28,14 @@ struct Leader {
     replica: Fixture,
     evaluator: Evaluator,
     now_ms: u64,
+    user: u64,
     no_space: Option<Box<Failure>>,
 }
 
 fn leader() -> Leader {
     let mut replica = fixture();
     replica.entry(1, vec![Proposal::TICK]);
-    Leader { replica, evaluator: Evaluator::new(PartitionId(4)), now_ms: 1, no_space: None }
+    Leader { replica, evaluator: Evaluator::new(PartitionId(4)), now_ms: 1, user: 0, no_space: None }
 }
 
 /// Commands are separated by semicolons.
@@ -76,7 +78,11 @@ impl Leader {
     }
 
     fn evaluate_operations(&mut self, operations: impl IntoIterator<Item = OperationKind>) -> EvaluatedEntry {
-        let write = |operation| WriteRequest::Operation { operation, no_space: self.no_space.clone() };
+        let write = |operation| WriteRequest::Operation {
+            operation,
+            user: self.user,
+            no_space: self.no_space.clone(),
+        };
         let requests: Vec<_> = operations.into_iter().map(write).collect();
         self.replica.partition().evaluate(
             &mut self.evaluator,

@@ -8,8 +8,8 @@ use placement::{BucketCount, TableId};
 use proto::ResultKind;
 use proto::v1::index_record::State;
 use proto::v1::{
-    BuildIndex, Configure, HistorySettings, IndexSettings, PutRequest, Reason, Retry, TableSettings,
-    TrimHistory, TrimSessions, history_settings::Keep,
+    BuildIndex, Configure, HistorySettings, IndexSettings, PutRequest, Reason, ReplicaEntry, Retry, Split,
+    TableSettings, TrimHistory, TrimSessions, history_settings::Keep,
 };
 
 use super::*;
@@ -19,6 +19,7 @@ use crate::partition::Progress;
 use crate::partition::execution::Proposal;
 use crate::partition::indexes::read_record;
 use crate::partition::read::{ReadResult, read_key};
+use crate::partition::request_ids::REQUEST_ID_TTL_MS;
 use crate::partition::state::tests::operation;
 use crate::watch::interest::Interest;
 use crate::watch::reader::{HistoryError, read};
@@ -204,7 +205,7 @@ fn a_frozen_partition_does_not_change_until_it_is_thawed() {
         it.upper.expiry(9_000, &*it.engine),
         configure(with_history(7)),
         command::Command::TrimHistory(TrimHistory { up_to: 1 }).into(),
-        command::Command::TrimSessions(TrimSessions { keep: 0 }).into(),
+        command::Command::TrimSessions(TrimSessions::default()).into(),
         command::Command::BuildIndex(BuildIndex { index: 1, items: 1, bytes: 1, estimated_percent: 0 })
             .into(),
         absorb(),
@@ -472,4 +473,28 @@ fn entries_in(engine: &MemoryState, bucket: u16) -> usize {
         walk.advance().unwrap();
     }
     count
+}
+
+#[test]
+fn request_ids_follow_their_keys_through_a_merge_and_a_split() {
+    let key = names(true, 1).remove(0);
+    let retry = Some(Retry { client: vec![7; 16].into(), of_request_id: true, ..Retry::default() });
+    let write =
+        || operation(PutRequest { key: key.clone().into(), retry: retry.clone(), ..PutRequest::default() });
+    let mut it = ReplicaPair::new(MemoryState::new());
+    let first = it.entry(UPPER, 1, write());
+    it.entry(UPPER, 1, freeze());
+    it.entry(LOWER, 1, absorb());
+    assert_eq!(it.entry(LOWER, 1, write()), first);
+
+    let replicas = vec![ReplicaEntry { replica: 1, node: vec![1; 16].into(), ..ReplicaEntry::default() }];
+    let split = Split { child: 10, first_bucket: 2, last_bucket: 3, replicas, epoch: 3, map_revision: 1 };
+    assert_eq!(it.entry(LOWER, 1, command::Command::Split(split).into()), CommandResult::Reshaped(true));
+    it.upper = PartitionState::load(PartitionId(10), owned(2, 3), &*it.engine).unwrap();
+    assert_eq!(it.entry(UPPER, 1, write()), first);
+
+    // The child has inherited the duty to delete the record.
+    it.entry(UPPER, 2 * REQUEST_ID_TTL_MS, Proposal::TICK);
+    let records = it.engine.iterate(&keys::request_ids_before(TableId(1), bucket(&key), u64::MAX), false);
+    assert!(records.unwrap().current().is_none());
 }

@@ -28,7 +28,7 @@ impl PendingSessions {
     }
 
     /// Decides how to handle a write.
-    pub fn judge(&self, retry: &Retry, clock_ms: u64) -> Verdict {
+    pub fn judge(&self, retry: &Retry, user: u64, clock_ms: u64) -> Verdict {
         let Some(write @ (client, _)) = key_of(retry) else { return Verdict::Apply };
         let newest = self.pending.range(..=(client, (u64::MAX, u32::MAX))).next_back();
         if let Some((_, newest)) = newest.filter(|(key, _)| **key >= write) {
@@ -41,18 +41,21 @@ impl PendingSessions {
                 None => {}
             }
         }
-        self.applied.lock().judge(retry, clock_ms)
+        match self.applied.lock().judge(retry, user, clock_ms) {
+            Verdict::BeginSession if newest.is_some_and(|((other, _), _)| *other == client) => Verdict::Apply,
+            verdict => verdict,
+        }
     }
 
     /// Adds a response to the next entry.
-    pub fn remember(&mut self, retry: &Retry, response: Bytes) {
+    pub fn remember(&mut self, retry: &Retry, user: u64, response: Bytes) {
         let Some(write) = key_of(retry) else { return };
         let Retry { fingerprint, lowest_unacknowledged, .. } = *retry;
         self.pending.insert(
             write,
             PendingResponse { fingerprint, lowest_unacknowledged, response: response.clone() },
         );
-        self.next_entry.push(SessionWrite { retry: Some(retry.clone()), response });
+        self.next_entry.push(SessionWrite { retry: Some(retry.clone()), response, user });
     }
 
     pub fn take_entry(&mut self) -> Vec<SessionWrite> {

@@ -3,6 +3,8 @@ use proto::v1::{ExecuteResponse, PutResponse};
 use super::*;
 use crate::engine::Change;
 
+const USER: u64 = 5;
+
 fn write(sequence: u64, attempt: u32) -> Retry {
     Retry {
         client: Bytes::from_static(&[7; 16]),
@@ -26,19 +28,23 @@ fn response(version: u64) -> OperationResult {
 
 impl Sessions {
     fn store(&mut self, retry: &Retry, response: &OperationResult, clock_ms: u64) {
-        self.remember(retry, &stored_response(retry, response, usize::MAX), clock_ms);
+        self.remember(retry, USER, &stored_response(retry, response, usize::MAX), clock_ms);
+    }
+
+    fn verdict(&self, retry: &Retry, clock_ms: u64) -> Verdict {
+        self.judge(retry, USER, clock_ms)
     }
 }
 
 #[test]
 fn a_retried_write_gets_its_first_response() {
     let mut sessions = Sessions::default();
-    assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Apply);
+    assert_eq!(sessions.verdict(&write(1, 0), 1000), Verdict::BeginSession);
     sessions.store(&write(1, 0), &response(5), 1000);
-    assert_eq!(sessions.judge(&write(1, 1), 2000), Verdict::AlreadyApplied(response(5)));
+    assert_eq!(sessions.verdict(&write(1, 1), 2000), Verdict::AlreadyApplied(response(5)));
     // Even the first attempt, arriving after the second.
-    assert_eq!(sessions.judge(&write(1, 0), 2000), Verdict::AlreadyApplied(response(5)));
-    assert_eq!(sessions.judge(&write(2, 1), 2000), Verdict::Apply);
+    assert_eq!(sessions.verdict(&write(1, 0), 2000), Verdict::AlreadyApplied(response(5)));
+    assert_eq!(sessions.verdict(&write(2, 1), 2000), Verdict::Apply);
 }
 
 #[test]
@@ -47,16 +53,16 @@ fn another_write_under_the_same_number_is_rejected() {
     sessions.store(&one_of_several(7, 0), &response(5), 1000);
     let mut sessions = reloaded(&mut sessions);
     for attempt in [0, 1] {
-        assert_eq!(sessions.judge(&one_of_several(7, attempt), 1000), Verdict::AlreadyApplied(response(5)));
-        assert_eq!(sessions.judge(&one_of_several(8, attempt), 1000), Verdict::Reused);
+        assert_eq!(sessions.verdict(&one_of_several(7, attempt), 1000), Verdict::AlreadyApplied(response(5)));
+        assert_eq!(sessions.verdict(&one_of_several(8, attempt), 1000), Verdict::Reused);
     }
     // Also when only its fingerprint is left.
     for sequence in 2..=MAX_SESSION_RESPONSES as u64 + 1 {
         sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     let sessions = reloaded(&mut sessions);
-    assert!(matches!(sessions.judge(&one_of_several(7, 1), 1000), Verdict::Unknown(_)));
-    assert_eq!(sessions.judge(&one_of_several(8, 1), 1000), Verdict::Reused);
+    assert!(matches!(sessions.verdict(&one_of_several(7, 1), 1000), Verdict::Unknown(_)));
+    assert_eq!(sessions.verdict(&one_of_several(8, 1), 1000), Verdict::Reused);
 }
 
 #[test]
@@ -70,13 +76,13 @@ fn different_writes_with_the_same_number_are_unknown_after_a_merge() {
     merged.absorb(of(8, 6));
     let merged = reloaded(&mut merged);
     for fingerprint in [7, 8] {
-        assert!(matches!(merged.judge(&one_of_several(fingerprint, 1), 1000), Verdict::Unknown(_)));
+        assert!(matches!(merged.verdict(&one_of_several(fingerprint, 1), 1000), Verdict::Unknown(_)));
     }
     // After a split and a merge, both partitions have the same response.
     let mut merged = of(7, 5);
     merged.absorb(of(7, 5));
-    assert_eq!(merged.judge(&one_of_several(7, 1), 1000), Verdict::AlreadyApplied(response(5)));
-    assert_eq!(merged.judge(&one_of_several(8, 1), 1000), Verdict::Reused);
+    assert_eq!(merged.verdict(&one_of_several(7, 1), 1000), Verdict::AlreadyApplied(response(5)));
+    assert_eq!(merged.verdict(&one_of_several(8, 1), 1000), Verdict::Reused);
 }
 
 #[test]
@@ -84,11 +90,11 @@ fn the_parts_of_a_batch_are_distinguished() {
     let mut sessions = Sessions::default();
     let part = |part| Retry { batch_index: part, ..write(1, 0) };
     sessions.store(&part(0), &response(5), 1000);
-    assert_eq!(sessions.judge(&part(1), 1000), Verdict::Apply);
+    assert_eq!(sessions.verdict(&part(1), 1000), Verdict::Apply);
     sessions.store(&part(1), &response(6), 1000);
-    assert_eq!(sessions.judge(&part(0), 1000), Verdict::AlreadyApplied(response(5)));
-    assert_eq!(sessions.judge(&part(1), 1000), Verdict::AlreadyApplied(response(6)));
-    assert_eq!(sessions.judge(&write(2, 0), 1000), Verdict::Apply);
+    assert_eq!(sessions.verdict(&part(0), 1000), Verdict::AlreadyApplied(response(5)));
+    assert_eq!(sessions.verdict(&part(1), 1000), Verdict::AlreadyApplied(response(6)));
+    assert_eq!(sessions.verdict(&write(2, 0), 1000), Verdict::Apply);
 }
 
 #[test]
@@ -96,8 +102,8 @@ fn an_acknowledged_write_is_never_applied_again() {
     let mut sessions = Sessions::default();
     sessions.store(&write(1, 0), &response(5), 1000);
     sessions.store(&Retry { lowest_unacknowledged: 2, ..write(2, 0) }, &response(6), 1000);
-    assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Reused);
-    assert!(matches!(sessions.judge(&write(1, 1), 1000), Verdict::Unknown(_)));
+    assert_eq!(sessions.verdict(&write(1, 0), 1000), Verdict::Reused);
+    assert!(matches!(sessions.verdict(&write(1, 1), 1000), Verdict::Unknown(_)));
 }
 
 #[test]
@@ -107,31 +113,31 @@ fn a_write_with_a_dropped_response_is_unknown_and_not_applied_again() {
     for sequence in (2..=MAX_SESSION_RESPONSES as u64 + 2).filter(|sequence| *sequence != 5) {
         sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
-    assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Apply);
+    assert_eq!(sessions.verdict(&write(1, 0), 1000), Verdict::Apply);
     sessions.store(&write(1, 1), &response(1), 1000);
     let mut sessions = reloaded(&mut sessions);
     for attempt in [0, 1] {
-        assert!(matches!(sessions.judge(&write(1, attempt), 1000), Verdict::Unknown(_)));
-        assert_eq!(sessions.judge(&write(2, attempt), 1000), Verdict::AlreadyApplied(response(2)));
-        assert_eq!(sessions.judge(&write(5, attempt), 1000), Verdict::Apply, "it was never applied");
+        assert!(matches!(sessions.verdict(&write(1, attempt), 1000), Verdict::Unknown(_)));
+        assert_eq!(sessions.verdict(&write(2, attempt), 1000), Verdict::AlreadyApplied(response(2)));
+        assert_eq!(sessions.verdict(&write(5, attempt), 1000), Verdict::Apply, "it was never applied");
     }
     for sequence in 10_000..10_000 + (MAX_SESSION_RESPONSES + MAX_APPLIED_WRITES) as u64 {
         sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     for sequence in [1, 2, 5] {
-        assert!(matches!(sessions.judge(&write(sequence, 0), 1000), Verdict::Unknown(_)));
+        assert!(matches!(sessions.verdict(&write(sequence, 0), 1000), Verdict::Unknown(_)));
     }
 }
 
 #[test]
 fn a_write_from_before_a_dropped_session_is_unknown_in_a_new_one() {
-    let mut sessions = Sessions::from_watermark(2000);
+    let mut sessions = Sessions::from_watermark(USER, 2000);
     sessions.store(&one_of_several(7, 0), &response(1), 2500);
     // First sent at 1500, when the dropped session may have included it.
     let old = Retry { sequence: 2, age_ms: 1500, ..one_of_several(8, 1) };
-    assert!(matches!(sessions.judge(&old, 3000), Verdict::Unknown(_)));
-    assert_eq!(sessions.judge(&Retry { age_ms: 500, ..old.clone() }, 3000), Verdict::Apply);
-    assert_eq!(sessions.judge(&Retry { attempt: 0, ..old }, 3000), Verdict::Apply);
+    assert!(matches!(sessions.verdict(&old, 3000), Verdict::Unknown(_)));
+    assert_eq!(sessions.verdict(&Retry { age_ms: 500, ..old.clone() }, 3000), Verdict::Apply);
+    assert_eq!(sessions.verdict(&Retry { attempt: 0, ..old }, 3000), Verdict::Apply);
 }
 
 /// The sessions as they are after a restart. Only one of them may have changed.
@@ -149,9 +155,9 @@ fn a_session_expires_after_its_ttl_and_is_deleted() {
     let mut sessions = Sessions::default();
     sessions.store(&write(1, 0), &response(5), 1000);
     sessions.expire(1000 + SESSION_TTL_MS - 1);
-    assert_eq!(sessions.judge(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
+    assert_eq!(sessions.verdict(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
     sessions.expire(1000 + SESSION_TTL_MS);
-    assert_eq!(sessions.judge(&write(1, 1), 1000 + SESSION_TTL_MS), Verdict::Apply);
+    assert_eq!(sessions.verdict(&write(1, 1), 1000 + SESSION_TTL_MS), Verdict::BeginSession);
     let mut changes = Changes::default();
     sessions.drain_into(PartitionId(1), &mut changes);
     assert!(matches!(changes.changes[..], [Change::Delete(_)]));
@@ -176,17 +182,50 @@ fn the_oldest_sessions_are_dropped_to_free_memory() {
     }
     assert_eq!(reloaded.usage(), full);
 
-    sessions.keep(4, 1010);
+    sessions.keep(USER, 4);
     assert_eq!(sessions.usage(), SessionUsage { count: 4, bytes: full.bytes / 10 * 4, ..full });
     let dropped = Retry { age_ms: 5, ..of(5) };
-    assert!(matches!(sessions.judge(&dropped, 1010), Verdict::Unknown(_)), "it is not applied again");
-    assert_eq!(sessions.judge(&of(6), 1010), Verdict::AlreadyApplied(response(5)));
+    assert!(matches!(sessions.verdict(&dropped, 1010), Verdict::Unknown(_)), "it is not applied again");
+    assert_eq!(sessions.verdict(&of(6), 1010), Verdict::AlreadyApplied(response(5)));
+}
+
+#[test]
+fn the_sessions_of_one_user_displace_none_of_another() {
+    let of = |client: u32| Retry { client: client.to_be_bytes().repeat(4).into(), ..write(1, 1) };
+    let mut sessions = Sessions::default();
+    sessions.store(&of(0), &response(5), 1000);
+    for client in 1..=11_000 {
+        sessions.remember(&of(client), 9, b"", 1001);
+    }
+    sessions.expire(1001);
+    sessions.keep(9, 10);
+    let mut records = BTreeMap::new();
+    store(&mut sessions, &mut records);
+    let mut loaded = Sessions::default();
+    loaded.load_watermarks(&records.pop_last().unwrap().1).unwrap();
+    records.iter().for_each(|(key, value)| loaded.load(key, value).unwrap());
+    let mut merged = Sessions::default();
+    merged.absorb(loaded);
+
+    assert_eq!(merged.usage_by_user().values().map(|usage| usage.count).collect::<Vec<_>>(), [1, 10]);
+    assert_eq!(merged.verdict(&of(0), 1002), Verdict::AlreadyApplied(response(5)));
+    assert_eq!(merged.verdict(&of(20_000), 1002), Verdict::BeginSession);
+    assert!(matches!(merged.judge(&of(1), 9, 1002), Verdict::Unknown(_)));
+}
+
+#[test]
+fn a_dropped_session_is_not_applied_again_for_any_of_its_users() {
+    let mut sessions = Sessions::default();
+    sessions.store(&write(1, 0), &response(5), 1000);
+    sessions.remember(&write(2, 0), 9, b"", 1000);
+    sessions.keep(USER, 0);
+    assert!(matches!(sessions.judge(&write(2, 1), 9, 1000), Verdict::Unknown(_)));
 }
 
 #[test]
 fn too_old_a_write_is_unknown() {
     let old = Retry { age_ms: MAX_RETRY_AGE_MS + 1, ..write(1, 3) };
-    assert!(matches!(Sessions::default().judge(&old, 0), Verdict::Unknown(_)));
+    assert!(matches!(Sessions::default().verdict(&old, 0), Verdict::Unknown(_)));
 }
 
 #[test]
@@ -194,7 +233,7 @@ fn sessions_survive_a_restart() {
     let mut sessions = Sessions::default();
     sessions.store(&write(1, 0), &response(5), 1000);
     let again = reloaded(&mut sessions);
-    assert_eq!(again.judge(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
+    assert_eq!(again.verdict(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
 }
 
 /// Writes the changed sessions to some records. Returns the number of written bytes.
@@ -240,7 +279,8 @@ fn a_large_response_is_written_once_and_deleted_when_it_is_not_needed() {
     records.iter().for_each(|(key, value)| loaded.load(key, value).unwrap());
     assert_eq!(loaded.usage(), sessions.usage());
     assert!(
-        (1..=21).all(|sequence| loaded.judge(&pop(sequence), 1000) == Verdict::AlreadyApplied(job(sequence)))
+        (1..=21)
+            .all(|sequence| loaded.verdict(&pop(sequence), 1000) == Verdict::AlreadyApplied(job(sequence)))
     );
 
     loaded.store(&Retry { lowest_unacknowledged: 21, ..pop(22) }, &response(1), 1000);

@@ -303,7 +303,7 @@ fn a_dropped_session_makes_the_outcome_of_a_retry_unknown() {
     };
     it.run(1_000, write(0));
     assert_eq!(it.partition().sessions.lock().usage().count, 1);
-    it.entry(1_000, vec![command::Command::TrimSessions(TrimSessions { keep: 0 }).into()]);
+    it.entry(1_000, vec![command::Command::TrimSessions(TrimSessions::default()).into()]);
     it.reload();
     assert_eq!(it.partition().sessions.lock().usage(), SessionUsage::default());
     let ResultKind::Failure(unknown) = it.run(1_000, write(1)) else { panic!("the write was repeated") };

@@ -50,7 +50,8 @@ impl Draft {
     pub fn growth(&self, view: ReadView<'_>, earlier_growth: usize, meter: &Meter) -> MeteredResult<Growth> {
         // The reads are not charged, so that a delete has the same limits as with space.
         meter.require(Tier::Thread)?;
-        let changed = self.items.changed_by_unit().map(|(last, previous)| self.key_growth(last, previous, view));
+        let changed =
+            self.items.changed_by_unit().map(|(last, previous)| self.key_growth(last, previous, view));
         let changed = changed.collect::<MeteredResult<Vec<_>>>()?;
         let mut growth = Growth {
             data: self.indexes.growth() + changed.iter().map(|key| key.growth.data).sum::<isize>(),
@@ -113,7 +114,8 @@ impl Draft {
         let tree_nodes = self.unit_tree_nodes.iter().filter(|((key, number), _)| {
             self.items.last(key).is_some_and(|write| *number <= write.tree_node_count())
         });
-        let tree_nodes = tree_nodes.map(|(_, tree_node)| self.changed_tree_node_bytes(tree_node.content.as_deref()));
+        let tree_nodes =
+            tree_nodes.map(|(_, tree_node)| self.changed_tree_node_bytes(tree_node.content.as_deref()));
         let messages = self.messages.iter().skip(self.committed_message_count());
         let messages = messages.filter_map(|write| write.message.as_ref()).map(|message| {
             (CHANGE_OVERHEAD_BYTES + message.channel.len() + message.payload.len()).cast_signed()

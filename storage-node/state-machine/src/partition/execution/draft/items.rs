@@ -82,7 +82,8 @@ impl Items {
 
     /// The keys that the current unit has changed: their last write, and the last one before the unit.
     pub(super) fn changed_by_unit(&self) -> impl Iterator<Item = (&Write, Option<&Write>)> {
-        let first = self.of_unit().filter(|write| write.previous.is_none_or(|previous| previous < self.unit_start));
+        let first =
+            self.of_unit().filter(|write| write.previous.is_none_or(|previous| previous < self.unit_start));
         first.filter_map(|write| Some((self.last(&write.key)?, write.previous.and_then(|at| self.at(at)))))
     }
 

@@ -4,7 +4,7 @@ use proto::v1::{HistorySettings, Reason};
 
 use super::*;
 
-fn fill_quota(it: &mut Leader) {
+pub(super) fn fill_quota(it: &mut Leader) {
     it.no_space = Some(Box::new(Failure::new(Reason::StorageQuota, "full")));
 }
 
@@ -58,7 +58,7 @@ fn consumers_share_one_allowance_and_can_free_it() {
 }
 
 /// Runs a request until the table rejects it.
-fn use_allowance(it: &mut Leader, lines: &str, bytes: usize) {
+pub(super) fn use_allowance(it: &mut Leader, lines: &str, bytes: usize) {
     let is_rejected = (0..=GROWTH_ALLOWANCE_BYTES / bytes).any(|_| it.run(lines).contains("-OOM full"));
     assert!(is_rejected, "{lines:.40} stores more than the allowance");
 }
