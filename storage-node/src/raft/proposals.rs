@@ -2,7 +2,8 @@
 //!
 //! While an entry is in flight, new commands are queued, and become the next entry together. So an idle
 //! group responds at once, and a busy group writes large entries. Over a slow network, the next entry
-//! does not wait for the result: see [`pacer`]. Entries are proposed in the order of the commands.
+//! does not wait for the result: see [`pacer`]. Entries are proposed in the order of the commands, unless
+//! a user delays others: see [`turns`].
 //!
 //! Writes are not logged. The leader evaluates them first, and the entry has their effects: see [`evaluation`].
 //!
@@ -26,15 +27,17 @@ use state_machine::partition::execution::{Proposal, WriteRequest};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use self::turns::Turns;
 use super::group::RaftHandle;
 use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
-use crate::memory::{Pool, Reservation, reserve_result};
+use crate::memory::{Pool, Reservation, UserId, reserve_result};
 use crate::seams::clock;
 
 mod decision;
 mod evaluation;
 mod pacer;
 mod proposer;
+mod turns;
 
 pub use evaluation::EvaluationDriver;
 pub use proposer::Proposer;
@@ -93,6 +96,11 @@ struct QueuedProposal {
 impl QueuedProposal {
     fn is_write(&self) -> bool {
         self.proposal.write().is_some()
+    }
+
+    /// None for a command.
+    fn user(&self) -> Option<UserId> {
+        self.proposal.write().map(|write| write.user().map_or(UserId::SYSTEM, UserId))
     }
 
     /// Whether the client of an operation has given up. Slow writes would otherwise build a backlog that never
@@ -154,6 +162,7 @@ struct Queue {
     /// Their size.
     bytes: usize,
     last_number: u64,
+    turns: Turns,
     closed: bool,
     /// The number of entries that were taken from the queue and have no result yet.
     in_flight: usize,
@@ -310,33 +319,57 @@ impl Proposals {
         self.completed.notify_waiters();
     }
 
-    /// None if the queue is empty or held.
+    /// Lets the writes of other users pass those of a user whose evaluation has just taken this long.
+    fn charge(&self, user: UserId, time: Duration) {
+        self.queue.lock().turns.next_turns.insert(user, clock::now() + time);
+    }
+
+    /// The writes of a user stay in the queue while it waits for memory.
+    fn set_awaiting_memory(&self, user: UserId, is_waiting: bool) {
+        let users = &mut self.queue.lock().turns.awaiting_memory;
+        if is_waiting {
+            users.insert(user);
+        } else {
+            users.remove(&user);
+        }
+    }
+
+    /// None if the queue is held, or has nothing that may leave it.
     fn backlog(&self) -> Option<Backlog> {
         let mut queue = self.queue.lock();
         if queue.is_held() {
             return None;
         }
-        Some(Backlog { bytes: queue.bytes, begins_with_write: queue.commands.front()?.is_write() })
+        let first = queue.commands.iter().find(|queued| queue.turns.is_ready(queued))?;
+        Some(Backlog { bytes: queue.bytes, begins_with_write: first.is_write() })
     }
 
     /// Takes the proposals for one entry, up to `max_bytes` unless the first is larger. Either all of them are
-    /// writes, or none. None while the queue is held.
-    fn take(&self, max_bytes: usize) -> Option<Vec<QueuedProposal>> {
+    /// writes, or none. With `only`, they are the writes of that user. None while the queue is held.
+    fn take(&self, max_bytes: usize, only: Option<UserId>) -> Option<Vec<QueuedProposal>> {
         let mut queue = self.queue.lock();
         if queue.is_held() {
             return None;
         }
-        let first = queue.commands.front()?;
+        let Queue { commands, turns, .. } = &mut *queue;
+        let skipped = if only.is_some() { Vec::new() } else { turns.skipped_users(commands) };
+        let skips_none = only.is_none() && skipped.is_empty();
+        let has_turn = |queued: &QueuedProposal| {
+            skips_none
+                || queued.user().is_none_or(|user| only.map_or(!skipped.contains(&user), |only| only == user))
+        };
+        let first = commands.iter().find(|queued| has_turn(queued))?;
         let mut bytes = 0;
         let mut count = 0;
-        for next in &queue.commands {
+        for next in commands.iter().filter(|queued| has_turn(queued)) {
             if next.is_write() != first.is_write() || count > 0 && bytes + next.bytes > max_bytes {
                 break;
             }
             bytes += next.bytes;
             count += 1;
         }
-        let mut taken: Vec<_> = queue.commands.drain(..count).collect();
+        let mut taken =
+            if skips_none { commands.drain(..count).collect() } else { extract(commands, count, has_turn) };
         queue.in_flight += 1;
         queue.bytes -= bytes;
         drop(queue);
@@ -347,7 +380,7 @@ impl Proposals {
 
     /// Returns writes that had no effect to their places in the queue. Pipelines rely on their order.
     fn put_back(&self, writes: Vec<QueuedProposal>) {
-        let Some(first) = writes.first() else { return };
+        let Some((first, last)) = writes.first().zip(writes.last()) else { return };
         let mut queue = self.queue.lock();
         if queue.closed {
             writes.into_iter().for_each(|write| write.respond(Err(ProposeError::Unavailable)));
@@ -355,10 +388,31 @@ impl Proposals {
         }
         queue.bytes += writes.iter().map(|write| write.bytes).sum::<usize>();
         let earlier = queue.commands.partition_point(|queued| queued.number < first.number);
+        let has_passed_others = queue.commands.get(earlier).is_some_and(|next| next.number < last.number);
         queue.commands.rotate_left(earlier);
         writes.into_iter().rev().for_each(|write| queue.commands.push_front(write));
         queue.commands.rotate_right(earlier);
+        if has_passed_others {
+            queue.commands.make_contiguous().sort_by_key(|queued| queued.number);
+        }
     }
+}
+
+/// Removes the first `count` proposals that have their turn. The others keep their order.
+fn extract(
+    commands: &mut VecDeque<QueuedProposal>,
+    count: usize,
+    has_turn: impl Fn(&QueuedProposal) -> bool,
+) -> Vec<QueuedProposal> {
+    let mut taken = Vec::with_capacity(count);
+    let mut skipped = Vec::new();
+    while taken.len() < count
+        && let Some(next) = commands.pop_front()
+    {
+        if has_turn(&next) { taken.push(next) } else { skipped.push(next) }
+    }
+    skipped.into_iter().rev().for_each(|queued| commands.push_front(queued));
+    taken
 }
 
 /// Proposes an entry. The returned future is its result.
@@ -400,7 +454,7 @@ mod tests {
     use state_machine::partition::sessions::{Sessions, Verdict};
 
     use super::*;
-    use crate::memory::{Purpose, UserId};
+    use crate::memory::Purpose;
 
     #[tokio::test]
     async fn large_results_count_for_their_user_until_they_are_taken() {
@@ -413,7 +467,7 @@ mod tests {
         let pool = Pool::new(5 << 20);
         let item = Item { value: vec![0; 1 << 20].into(), ..Item::default() };
         let result = OperationResult::from(GetResponse { item: Some(item) });
-        for queued in proposals.take(usize::MAX).unwrap() {
+        for queued in proposals.take(usize::MAX, None).unwrap() {
             queued.respond_applied(result.clone(), &pool);
         }
         assert_eq!(pool.used_by(user), 3 * result.encoded_len());
@@ -434,10 +488,10 @@ mod tests {
         let proposals = Proposals::default();
         let put = Proposal::operation(PutRequest::default());
         (0..8).for_each(|_| drop(proposals.push(put.clone(), None, None)));
-        let entries = [(); 3].map(|()| proposals.take(2 * put.bytes()).unwrap());
+        let entries = [(); 3].map(|()| proposals.take(2 * put.bytes(), None).unwrap());
         entries.into_iter().for_each(|entry| proposals.put_back(entry));
         let numbers: Vec<u64> =
-            proposals.take(usize::MAX).unwrap().iter().map(|write| write.number).collect();
+            proposals.take(usize::MAX, None).unwrap().iter().map(|write| write.number).collect();
         assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
 
@@ -454,7 +508,7 @@ mod tests {
             drop(proposals.push(Proposal::operation(put), None, None));
         }
         tokio::time::advance(Duration::from_millis(waited_ms)).await;
-        let commands = proposals.take(MAX_ENTRY_BYTES).unwrap();
+        let commands = proposals.take(MAX_ENTRY_BYTES, None).unwrap();
 
         let sessions = Sessions::from_watermark(0, applied_at_ms);
         let verdicts = commands.iter().map(|command| {

@@ -4,7 +4,10 @@ use std::cell::Cell;
 
 use anyhow::ensure;
 use e2e::cluster::security::User;
+use e2e::redis::{Reply, encode};
 use e2e::until;
+use futures::FutureExt as _;
+use futures::future::{select_all, try_join_all};
 use serde_json::{Map, Value};
 
 use super::Node;
@@ -41,5 +44,37 @@ async fn too_many_idempotency_keys_get_429_and_displace_none() -> anyhow::Result
     let again = [put(&ann, "first").await?.json(200)?, put(&eve, "first").await?.json(200)?];
     ensure!(again == first && first[0] != first[1], "{first:?}, and then {again:?}");
     until("the refused write passes", async || put(&eve, &refused).await?.with_status(200)).await?;
+    node.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn endless_scripts_of_a_reader_and_a_writer_stop_no_write_of_another_user() -> anyhow::Result<()> {
+    const CONNECTIONS: usize = 30;
+    const SCRIPT: &str = "local s = ('x'):rep(1e5) while true do s:upper() end";
+    let node = Node::start(&[]).await?;
+    let reader = node.cluster.create_user("eve", &["--grant", "default:public:=read"]).await?;
+    let writer = node.writer("bob").await?;
+    let mut ann = node.redis(&node.writer("ann").await?, "default").await?;
+    let mut connections = Vec::new();
+    for (user, name) in [(&reader, "EVAL_RO"), (&writer, "EVAL")] {
+        let opened = try_join_all((0..CONNECTIONS).map(|_| node.redis(user, "default"))).await?;
+        connections.extend(opened.into_iter().map(|connection| (connection, name)));
+    }
+    // Each script runs for a second. So the queue has those of a minute, and commands time out after ten seconds.
+    for (connection, name) in &mut connections {
+        connection.send(&encode(&[*name, SCRIPT, "0"].map(Vec::from))).await?;
+    }
+    let (reply, _, _) =
+        select_all(connections.iter_mut().map(|(connection, _)| connection.reply().boxed())).await;
+    let (reply, _) = reply?;
+    ensure!(
+        matches!(&reply, Reply::Error(_)) && !reply.to_string().contains("NOPERM"),
+        "a script returned {reply}"
+    );
+
+    for number in 0..3 {
+        ann.run(&["SET", "key", &number.to_string()]).await?;
+    }
+    drop(connections);
     node.finish()
 }

@@ -14,7 +14,7 @@ pub(super) const OVERDUE_THRESHOLD: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Inputs<'a> {
     pub now: Instant,
-    /// None if the queue is empty or held.
+    /// None if the queue is held, or has nothing that may leave it.
     pub backlog: Option<Backlog>,
     pub entries_in_flight: usize,
     /// When the oldest of them was proposed.

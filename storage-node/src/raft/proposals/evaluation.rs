@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::OptionFuture;
 use placement::PartitionId;
 use proto::v1::{Command, CommandBatch, Failure, Reason, Result as OperationResult, command};
 use state_machine::engine::{StateEngine, StateError};
@@ -16,7 +15,7 @@ use state_machine::partition::execution::{
 use state_machine::partition::operations::wrong_epoch;
 use state_machine::partition::{CommandResult, Descriptor};
 
-use super::{EntryResult, ProposeError, QueuedProposal};
+use super::{EntryResult, Proposals, ProposeError, QueuedProposal};
 use crate::admission::EntryLimits;
 use crate::memory::{Holder, Pools, Purpose, Reservation, UserId};
 use crate::raft::raft_state_machine::AppliedState;
@@ -38,7 +37,7 @@ pub struct EvaluationDriver {
     applied: Arc<AppliedState>,
     pools: Pools,
     limits: Arc<EntryLimits>,
-    /// The memory that the next evaluation must wait for.
+    /// The memory that the last evaluation has not found.
     awaited: Option<(Tier, Holder)>,
     /// Absent until there are writes.
     evaluator: Option<Box<Evaluator>>,
@@ -109,9 +108,9 @@ impl EvaluationDriver {
         self.evaluator.iter_mut().for_each(|evaluator| evaluator.reset());
     }
 
-    /// Waits for the memory of the next evaluation, if that has found none before.
-    pub(super) fn awaited_memory(&self) -> impl Future<Output = Option<TierMemory>> + use<> {
-        OptionFuture::from(self.awaited.map(|(tier, holder)| self.reserve(tier, holder)))
+    /// If the last evaluation has found no memory: the user that needs it, and the wait for it.
+    pub(super) fn awaited_memory(&mut self) -> Option<(UserId, impl Future<Output = TierMemory> + use<>)> {
+        self.awaited.take().map(|(tier, holder)| (holder.user, self.reserve(tier, holder)))
     }
 
     fn reserve(&self, tier: Tier, holder: Holder) -> impl Future<Output = TierMemory> + use<> {
@@ -124,15 +123,15 @@ impl EvaluationDriver {
     /// Creates an entry from writes, or from commands. Without an entry, it returns those that still wait for one.
     pub(super) async fn entry(
         &mut self,
+        queue: &Proposals,
         mut proposals: Vec<QueuedProposal>,
         clock_ms: u64,
         max_bytes: usize,
         memory: Option<TierMemory>,
     ) -> Result<NewEntry, Vec<QueuedProposal>> {
-        self.awaited = None;
         proposals.retain(|queued| !queued.is_abandoned());
         if proposals.first().ok_or_else(Vec::new)?.is_write() {
-            return self.evaluate(proposals, clock_ms, max_bytes, memory).await;
+            return self.evaluate(queue, proposals, clock_ms, max_bytes, memory).await;
         }
         self.reset();
         let commands = proposals.iter().map(|queued| Command { command: queued.proposal.command().cloned() });
@@ -175,6 +174,7 @@ impl EvaluationDriver {
 
     async fn evaluate(
         &mut self,
+        queue: &Proposals,
         writes: Vec<QueuedProposal>,
         now_ms: u64,
         max_bytes: usize,
@@ -199,24 +199,37 @@ impl EvaluationDriver {
         };
         let new_session_bytes = self.limits.new_session_bytes.load(Ordering::Relaxed);
         job.evaluator.limit_new_sessions(Some(new_session_bytes).filter(|bytes| *bytes > 0));
+        let mut interrupted = 0;
         let failure = loop {
             let tier = job.bounds.tier;
             if tier > Tier::Inline && memory.is_none() {
-                let holder = job.holder();
+                let holder = job.holder(interrupted);
                 memory = self.reserve(tier, holder).now_or_never();
                 if memory.is_none() {
-                    // The proposer waits for the memory, so that it still completes the entries in flight.
+                    // The proposer waits for the memory, so that entries complete, and other users go on.
                     self.awaited = Some((tier, holder));
                     job.evaluator.reset();
                     self.evaluator = Some(job.evaluator);
                     return Err(job.writes);
                 }
             }
+            let began = clock::now();
             let outcome;
             (outcome, job) = match tier {
                 Tier::Inline => (job.run(), job),
                 _ => threads::blocking(move || (job.run(), job)).await,
             };
+            let took = began.elapsed();
+            // An evaluation ends with the write that has made it late. Of many short ones, that is a fair sample.
+            let last = match &outcome {
+                Ok(Ok(entry)) => entry.responses.len().saturating_sub(1),
+                _ => job.evaluator.evaluated().unwrap_or(0),
+            };
+            if took > MAX_INLINE_TIME
+                && let Some(user) = job.writes.get(last).and_then(QueuedProposal::user)
+            {
+                queue.charge(user, took);
+            }
             match outcome {
                 Ok(Ok(entry)) => {
                     self.evaluator = Some(job.evaluator);
@@ -224,6 +237,7 @@ impl EvaluationDriver {
                 }
                 Ok(Err(Interruption::NeedsTier(tier))) => {
                     job.bounds.tier = tier;
+                    interrupted = last;
                     memory = None;
                 }
                 Ok(Err(interruption)) => break not_done(&interruption),
@@ -239,6 +253,12 @@ impl EvaluationDriver {
         };
         job.writes.into_iter().for_each(|write| write.respond(failure.clone()));
         Err(Vec::new())
+    }
+}
+
+impl TierMemory {
+    pub fn user(&self) -> UserId {
+        self.reservation.holder().user
     }
 }
 
@@ -273,13 +293,12 @@ impl NewEntry {
 }
 
 impl Job {
-    /// The memory counts for the user of the first script, or else of the first write.
-    fn holder(&self) -> Holder {
+    /// The memory counts for the user of the next script from this position on, or else of the next write.
+    fn holder(&self, position: usize) -> Holder {
         let table = self.descriptor.table;
-        let script =
-            self.writes.iter().find(|queued| queued.proposal.write().is_some_and(WriteRequest::has_script));
-        let admitted = script.or(self.writes.first()).and_then(|queued| queued.reservation.as_ref());
-        let user = admitted.map_or(UserId::SYSTEM, |reservation| reservation.holder().user);
+        let rest = self.writes.get(position..).unwrap_or_default();
+        let script = rest.iter().find(|queued| queued.proposal.write().is_some_and(WriteRequest::has_script));
+        let user = script.or(rest.first()).and_then(QueuedProposal::user).unwrap_or(UserId::SYSTEM);
         user.holder(if script.is_some() { Purpose::Scripts(table) } else { Purpose::Writes(table) })
     }
 

@@ -1,4 +1,4 @@
-//! The task that turns the queued commands of a group into entries, in their order.
+//! The task that turns the queued commands of a group into entries.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::stream::{FuturesOrdered, StreamExt};
+use futures::stream::{FuturesOrdered, FuturesUnordered, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use placement::TableId;
 use proto::v1::effects::Base;
@@ -14,6 +14,7 @@ use proto::v1::{CommandBatch, command};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::decision::{Decision, Inputs, OVERDUE_THRESHOLD, decide};
+use super::evaluation::TierMemory;
 use super::pacer::Pacer;
 use super::{EvaluationDriver, MAX_ENTRY_BYTES, Proposals, STALL_TIMEOUT, submit};
 use crate::admission::EntryLimits;
@@ -71,6 +72,9 @@ impl Proposer {
         // The size of effects is known only after the turn. So that of the previous ones stands in for it.
         let mut effect_bytes = 0;
         let mut stall = Box::pin(sleep_until(clock::now()));
+        // A user that waits for memory keeps its place in the pool. Its writes are the next ones once it has it.
+        let mut awaited_memory = FuturesUnordered::new();
+        let mut memory: Option<TierMemory> = None;
         while !in_flight.is_empty() || !proposals.is_closed() {
             let now = clock::now();
             if now >= next_lookup {
@@ -78,6 +82,9 @@ impl Proposer {
                 next_lookup = now + ROUND_TRIP_INTERVAL;
             }
             let backlog = proposals.backlog();
+            if backlog.is_none() {
+                memory = None;
+            }
             let limits = self.limits(backlog.map(|backlog| backlog.bytes), now);
             let ignores_effects = !simulation::is_enabled(Rule::EffectsNeedTheirBase);
             if ignores_effects {
@@ -92,9 +99,7 @@ impl Proposer {
                 max_entry_bytes: limits.entry_bytes,
                 pacer: &pacer,
             });
-            let memory = driver.awaited_memory();
             let turn = self.turn(limits, pacer.round_trip, effect_bytes);
-            let turns = async { (memory.await, turn.await) };
             tokio::select! {
                 biased;
                 Some((written, receivers)) = results.next() => {
@@ -106,13 +111,22 @@ impl Proposer {
                     }
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
-                (memory, turn) = turns, if decision == Decision::Propose => {
-                    let Some(taken) = proposals.take(limits.entry_bytes) else { continue };
+                Some(reserved) = awaited_memory.next(), if memory.is_none() && !awaited_memory.is_empty() => {
+                    proposals.set_awaiting_memory(memory.insert(reserved).user(), false);
+                }
+                turn = turn, if decision == Decision::Propose => {
+                    let memory = memory.take();
+                    let only = memory.as_ref().map(TierMemory::user);
+                    let Some(taken) = proposals.take(limits.entry_bytes, only) else { continue };
                     self.leadership.renew_lease().await;
                     let count = taken.len();
-                    let entry = driver.entry(taken, (self.stamp)(), limits.entry_bytes, memory).await;
+                    let entry = driver.entry(proposals, taken, (self.stamp)(), limits.entry_bytes, memory).await;
                     let Ok(mut entry) = entry.map_err(|waiting| proposals.put_back(waiting)) else {
                         proposals.complete_entry();
+                        if let Some((user, reservation)) = driver.awaited_memory() {
+                            proposals.set_awaiting_memory(user, true);
+                            awaited_memory.push(reservation);
+                        }
                         continue;
                     };
                     effect_bytes = entry.effect_bytes;
@@ -135,6 +149,7 @@ impl Proposer {
                 () = self.wait(decision) => {}
                 () = &mut stall, if !in_flight.is_empty() => {
                     proposals.reject_queued();
+                    memory = None;
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proto::v1::{PutRequest, Retry};
 use state_machine::memory::MemoryState;
-use state_machine::partition::execution::{MAX_SMALL_MEMORY_BYTES, Proposal};
+use state_machine::partition::execution::{MAX_SMALL_MEMORY_BYTES, Proposal, WriteRequest};
 use state_machine::partition::sessions::SESSION_TTL_MS;
 
 use super::replica_node::{CLOCK_MS, ReplicaNode, TIMING, members, put, write};
@@ -32,6 +32,26 @@ async fn a_large_write_waits_for_memory_and_keeps_its_place() {
     drop(all_memory);
     tokio::time::timeout(DEADLINE, async { tokio::try_join!(large, later) }).await.unwrap().unwrap();
     assert_eq!(site.value("key").unwrap(), "later");
+}
+
+#[tokio::test]
+async fn a_write_that_waits_for_memory_delays_no_other_user() {
+    let site = leader().await;
+    let pool = &site.group.pools.large_evaluations;
+    let all_memory = pool.reserve(UserId::ANONYMOUS.holder(Purpose::Logins), usize::MAX).await;
+    let large = PutRequest {
+        key: "key".into(),
+        value: vec![0; MAX_SMALL_MEMORY_BYTES].into(),
+        ..PutRequest::default()
+    };
+    let large =
+        WriteRequest::Operation { operation: large.into(), user: UserId::named(b"eve").0, no_space: None };
+    let large = site.group.propose(large, None);
+    tokio::time::timeout(DEADLINE, site.group.propose(put("key", "small"), None)).await.unwrap().unwrap();
+    assert_eq!(site.value("key").unwrap(), "small");
+    drop(all_memory);
+    tokio::time::timeout(DEADLINE, large).await.unwrap().unwrap();
+    assert_eq!(site.value("key").unwrap().len(), MAX_SMALL_MEMORY_BYTES);
 }
 
 #[tokio::test]

@@ -1,0 +1,134 @@
+//! Decides whose writes leave the queue of a group next.
+//!
+//! The queue is first in, first out, but a user can lose its place:
+//!
+//! - After a long evaluation, its writes count as queued no earlier than the same time later. So those that other
+//!   users send meanwhile go first. This is the virtual clock of fair queueing. A user that is alone never waits.
+//! - While it waits for the memory of an evaluation, all others pass.
+//!
+//! The writes of a user keep their order, and no write passes a command.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use tokio::time::Instant;
+
+use super::QueuedProposal;
+use crate::memory::UserId;
+
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    /// The virtual clocks that may be ahead of a queued proposal.
+    pub next_turns: BTreeMap<UserId, Instant>,
+    pub awaiting_memory: BTreeSet<UserId>,
+}
+
+impl Turns {
+    /// Whether a proposal may leave the queue once it has its turn.
+    pub fn is_ready(&self, queued: &QueuedProposal) -> bool {
+        queued.user().is_none_or(|user| !self.awaiting_memory.contains(&user))
+    }
+
+    /// The users whose writes stay in the queue for now.
+    pub fn skipped_users(&mut self, queue: &VecDeque<QueuedProposal>) -> Vec<UserId> {
+        let mut skipped: Vec<_> = self.awaiting_memory.iter().copied().collect();
+        let Some(oldest) = queue.front().filter(|_| !self.next_turns.is_empty()) else { return skipped };
+        self.next_turns.retain(|_, at| *at > oldest.queued_at);
+        if let Some(first) = self.first_turn(queue) {
+            skipped.extend(self.next_turns.iter().filter(|(_, at)| **at > first).map(|(user, _)| *user));
+        }
+        skipped
+    }
+
+    /// The earliest virtual time of the proposals that are ready.
+    fn first_turn(&self, queue: &VecDeque<QueuedProposal>) -> Option<Instant> {
+        let mut first: Option<Instant> = None;
+        for queued in queue.iter().filter(|queued| self.is_ready(queued)) {
+            if first.is_some_and(|first| first <= queued.queued_at) {
+                break;
+            }
+            let turn = queued.user().and_then(|user| self.next_turns.get(&user));
+            let at = turn.map_or(queued.queued_at, |turn| queued.queued_at.max(*turn));
+            first = Some(first.map_or(at, |first| first.min(at)));
+        }
+        first
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proto::v1::{EnableHistory, PutRequest, command};
+    use state_machine::partition::execution::{Proposal, WriteRequest};
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::raft::proposals::Proposals;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const ANN: UserId = UserId(10);
+    const BOB: UserId = UserId(11);
+    const EVE: UserId = UserId(12);
+
+    fn push(proposals: &Proposals, users: &[UserId]) {
+        for user in users {
+            let operation = PutRequest::default().into();
+            let write = WriteRequest::Operation { operation, user: user.0, no_space: None };
+            drop(proposals.push(write.into(), None, None));
+        }
+    }
+
+    fn take(proposals: &Proposals, user: Option<UserId>) -> Vec<u64> {
+        proposals.take(usize::MAX, user).unwrap_or_default().iter().map(|queued| queued.number).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn others_pass_a_slow_user_for_as_long_as_it_has_taken() {
+        let proposals = Proposals::default();
+        push(&proposals, &[EVE, BOB, ANN, EVE, ANN]);
+        proposals.charge(EVE, SECOND);
+        proposals.charge(BOB, 2 * SECOND);
+        assert_eq!(take(&proposals, None), [3, 5]);
+        advance(SECOND / 2).await;
+        push(&proposals, &[ANN]);
+        assert_eq!(take(&proposals, None), [6]);
+        advance(SECOND).await;
+        push(&proposals, &[ANN]);
+        assert_eq!(take(&proposals, None), [1, 4, 7]);
+        assert_eq!(take(&proposals, None), [2], "a user that is alone does not wait");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_passes_a_slow_user_and_no_write_passes_a_command() {
+        let proposals = Proposals::default();
+        push(&proposals, &[EVE, ANN]);
+        drop(proposals.push(
+            Proposal::Command(command::Command::EnableHistory(EnableHistory {})),
+            None,
+            None,
+        ));
+        push(&proposals, &[ANN, EVE]);
+        proposals.charge(EVE, SECOND);
+        assert_eq!([(); 4].map(|()| take(&proposals, None)), [vec![2], vec![3], vec![4], vec![1, 5]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn others_pass_a_user_that_waits_for_memory_but_do_not_get_it() {
+        let proposals = Proposals::default();
+        push(&proposals, &[EVE, ANN]);
+        proposals.set_awaiting_memory(EVE, true);
+        assert_eq!(take(&proposals, None), [2]);
+        assert!(proposals.backlog().is_none());
+        push(&proposals, &[ANN, EVE]);
+        proposals.set_awaiting_memory(EVE, false);
+        assert_eq!(take(&proposals, Some(EVE)), [1, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_return_to_their_places_between_the_skipped_ones() {
+        let proposals = Proposals::default();
+        push(&proposals, &[EVE, ANN, EVE, ANN, EVE]);
+        proposals.put_back(proposals.take(usize::MAX, Some(ANN)).unwrap());
+        assert_eq!(take(&proposals, None), [1, 2, 3, 4, 5]);
+    }
+}
