@@ -16,6 +16,7 @@ use bytes::Bytes;
 use placement::{Table, TableId, TableName};
 use proto::v1::Failure;
 use proto::{OperationKind, failure};
+use state_machine::partition::value_constraint::Schemas;
 
 pub use self::demand::Demand;
 use self::entry_slots::EntrySlots;
@@ -74,6 +75,8 @@ pub struct EntryLimits {
     pub recent_writes: Arc<RecentWrites>,
     /// The memory that the new client sessions of a user may take in a partition in a second. 0: it is not known yet.
     pub new_session_bytes: AtomicU64,
+    /// The compiled schemas with which the leaders check their entries. Like sessions, they are a part of `replicas`.
+    pub schemas: Arc<Schemas>,
 }
 
 /// A request whose caller has the right to make it.

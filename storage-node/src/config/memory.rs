@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     memory ─┬─ 10 %  everything without a limit of its own: code, threads, idle connections
-//!             ├─ 11 %  replicas, and the client sessions of their partitions
+//!             ├─ 11 %  replicas, with their compiled schemas and client sessions
 //!             ├─ 16 %  memtables of the state, four
 //!             ├─  8 %  memtables of the log, four
 //!             ├─  3 %  Raft entry cache
@@ -50,7 +50,7 @@ pub struct MemoryBudget {
     pub watch_queues: ByteSize,
     /// Cached scripts and idle interpreters.
     pub scripts: ByteSize,
-    /// Replicas and client sessions.
+    /// Replicas, compiled schemas and client sessions.
     pub replicas: ByteSize,
 }
 
@@ -142,10 +142,10 @@ impl MemoryBudget {
         u32::try_from(self.replicas.0 / REPLICA_MEMORY.0).unwrap_or(u32::MAX)
     }
 
-    /// The memory for client sessions on a node with this number of replicas.
-    pub fn session_bytes(&self, replicas: usize) -> u64 {
-        let idle = IDLE_REPLICA_MEMORY.0.saturating_mul(replicas as u64);
-        self.replicas.0.saturating_sub(idle).max(self.replicas.0 / MIN_SESSION_DIVISOR)
+    /// The memory for client sessions on a node with this number of replicas, and compiled schemas of this size.
+    pub fn session_bytes(&self, replicas: usize, schema_bytes: usize) -> u64 {
+        let used = IDLE_REPLICA_MEMORY.0.saturating_mul(replicas as u64).saturating_add(schema_bytes as u64);
+        self.replicas.0.saturating_sub(used).max(self.replicas.0 / MIN_SESSION_DIVISOR)
     }
 
     /// The sum of all parts.
@@ -252,10 +252,11 @@ mod tests {
     #[test]
     fn client_sessions_get_the_memory_that_replicas_leave_free() {
         let parts = of(768, &MemoryOverrides::default());
-        let mib = |replicas| parts.session_bytes(replicas) >> 20;
+        let mib = |replicas| parts.session_bytes(replicas, 0) >> 20;
+        assert_eq!(parts.session_bytes(24, 30 << 20) >> 20, 50);
         assert_eq!([0, 24, 430, 100_000].map(mib), [84, 80, 12, 10]);
         let replicas = parts.max_replicas() as usize;
-        let used = parts.session_bytes(replicas) + IDLE_REPLICA_MEMORY.0 * replicas as u64;
+        let used = parts.session_bytes(replicas, 0) + IDLE_REPLICA_MEMORY.0 * replicas as u64;
         assert!(used <= parts.replicas.0);
     }
 

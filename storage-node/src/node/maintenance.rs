@@ -11,7 +11,6 @@ use state_machine::engine::StateEngine;
 use state_machine::keys;
 use state_machine::partition::sessions::SessionUsage;
 
-use crate::admission::EntryLimits;
 use crate::backup::Stores;
 use crate::config::MemoryBudget;
 use crate::raft::Group;
@@ -120,12 +119,18 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
 }
 
 /// Drops expired retry records, and keeps the client sessions of all replicas within their part of the memory.
-/// Each node does so for the partitions that it leads.
-pub async fn trim_sessions(groups: Arc<Groups>, entries: Arc<EntryLimits>, memory: MemoryBudget) {
+/// Each node does so for the partitions that it leads. Compiled schemas take from the same part.
+pub async fn trim_sessions(router: Arc<Router>, memory: MemoryBudget) {
+    let entries = &router.admission().entries;
     loop {
         tokio::time::sleep(SESSION_CHECK_INTERVAL).await;
-        let groups = groups.all();
-        let budget = memory.session_bytes(groups.len());
+        let map = router.map();
+        entries.schemas.retain(|table, schema| {
+            let values = map.stored_settings(table).and_then(|settings| settings.values.as_ref());
+            values.is_some_and(|values| values.schema == schema)
+        });
+        let groups = router.groups().all();
+        let budget = memory.session_bytes(groups.len(), entries.schemas.used_bytes());
         let for_new_sessions = budget / NEW_SESSION_DIVISOR;
         entries.new_session_bytes.store(for_new_sessions / groups.len().max(1) as u64, Ordering::Relaxed);
         groups.iter().for_each(|group| group.expire_retry_records());

@@ -257,7 +257,11 @@ impl Member {
             script_bytes,
         );
         super::memory_metrics::export_scripts(node.metrics.registry(), &scripts);
-        super::memory_metrics::export_sessions(node.metrics.registry(), &groups);
+        super::memory_metrics::export_replicas(
+            node.metrics.registry(),
+            &groups,
+            &node.admission.entries.schemas,
+        );
         let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
             cluster,

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use state_machine::partition::value_constraint::Schemas;
 use units::ByteSize;
 
 use super::maintenance::session_bytes;
@@ -48,7 +49,10 @@ pub fn export_scripts(registry: &Registry, scripts: &Arc<Scripts>) {
     registry.gauge_fn(USED, USED_HELP, &[("part", "scripts")], bytes);
 }
 
-pub fn export_sessions(registry: &Registry, groups: &Arc<Groups>) {
+/// Exports the parts of `replicas` that depend on the use of their tables.
+pub fn export_replicas(registry: &Registry, groups: &Arc<Groups>, schemas: &Arc<Schemas>) {
+    let schemas = Arc::clone(schemas);
+    registry.gauge_fn(USED, USED_HELP, &[("part", "schemas")], move || schemas.used_bytes());
     let groups = Arc::downgrade(groups);
     let bytes = move || groups.upgrade().map_or(0, |groups| session_bytes(&groups.all()));
     registry.gauge_fn(USED, USED_HELP, &[("part", "sessions")], bytes);

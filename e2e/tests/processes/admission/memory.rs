@@ -1,15 +1,16 @@
 //! The pools add up to the memory limit, and hold ordinary requests.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use e2e::cluster::security::User;
 use e2e::metrics::Metrics;
 use e2e::redis::Reply;
+use e2e::until;
 use proto::v1::CommandRequest;
 use serde_json::json;
 
 use super::{Node, Protocol};
 
-const POOLS: [&str; 9] = [
+const POOLS: [&str; 10] = [
     "requests",
     "pending_writes",
     "reads",
@@ -19,6 +20,7 @@ const POOLS: [&str; 9] = [
     "watch_queues",
     "scripts",
     "sessions",
+    "schemas",
 ];
 const FIELDS: i64 = 40_000;
 
@@ -32,6 +34,35 @@ async fn the_budgets_add_up_to_the_limit_and_each_pool_has_gauges() -> anyhow::R
     ensure!(budgets.values().sum::<u64>() == 512 << 20, "the budgets have another sum: {budgets:?}");
     let missing: Vec<_> = POOLS.into_iter().filter(|pool| !usage.contains_key(*pool)).collect();
     ensure!(missing.is_empty(), "these pools have no gauge: {missing:?}");
+    node.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_partitions_of_a_table_share_one_compiled_schema_until_it_is_dropped() -> anyhow::Result<()> {
+    let node = Node::start(&[]).await?;
+    let admin = node.cluster.create_user("root", &["--role=admin"]).await?;
+    let schema = r#"{"type":"string","pattern":"^\\p{L}{1,12}$"}"#;
+    let table = format!(r#"{{"name":"names","partitions":8,"constraint":{{"schema":{schema}}}}}"#);
+    node.rest(&admin, "POST", "tables", &table).await?.with_status(201)?;
+    let schema_bytes = async || {
+        let metrics = Metrics::scrape(node.cluster.http_address(0)?, &admin).await?;
+        metrics.sum_by("trilith_memory_used_bytes", "part")?.remove("schemas").context("there is no gauge")
+    };
+    let mut redis = node.redis(&admin, "names").await?;
+    redis.run(&["SET", "0", r#""Zoë""#]).await?;
+    let first = schema_bytes().await?;
+    for key in 1..64 {
+        redis.run(&["SET", &key.to_string(), r#""Zoë""#]).await?;
+    }
+    let all = schema_bytes().await?;
+    ensure!(first > 0 && all == first, "one partition has {first} bytes, and all have {all}");
+
+    node.rest(&admin, "DELETE", "tables/names", "").await?.with_status(204)?;
+    until("the schema is dropped", async || {
+        ensure!(schema_bytes().await? == 0, "it is still counted");
+        Ok(())
+    })
+    .await?;
     node.finish()
 }
 

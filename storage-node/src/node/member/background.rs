@@ -117,11 +117,7 @@ impl Member {
         let stores = Arc::clone(&node.stores);
         tasks.spawn("table settings", maintenance::apply_table_settings(router(), stores, disk()));
         tasks.spawn("index builds and item moves", rewrites::run(router()));
-        let entries = Arc::clone(&node.admission.entries);
-        tasks.spawn(
-            "sessions",
-            maintenance::trim_sessions(groups(), entries, MemoryBudget::from(&*node.config)),
-        );
+        tasks.spawn("sessions", maintenance::trim_sessions(router(), MemoryBudget::from(&*node.config)));
         tasks.spawn("read snapshots", maintenance::release_expired_snapshots(router()));
         let log = Arc::clone(&self.log);
         let buffer_bytes = node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes);

@@ -193,7 +193,9 @@ impl EvaluationDriver {
             engine: Arc::clone(&self.engine),
             applied: Arc::clone(&self.applied),
             descriptor,
-            evaluator: self.evaluator.take().unwrap_or_else(|| Box::new(Evaluator::new(self.group))),
+            evaluator: self.evaluator.take().unwrap_or_else(|| {
+                Box::new(Evaluator::with_schemas(self.group, Arc::clone(&self.limits.schemas)))
+            }),
             writes,
             bounds: Bounds { now_ms, max_bytes, tier },
         };

@@ -4,11 +4,12 @@
 //! schema may refer only to itself, without cycles, and must be small after all references are
 //! expanded. Patterns use the `regex` crate, which matches in linear time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
 use jsonschema::{Draft, PatternOptions, Validator};
-use serde_json::Value;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
 
 use super::text::Json;
 use super::tree::{ELEMENT_BYTES, MAX_TREE_BYTES, MEMBER_BYTES, OBJECT_BYTES};
@@ -23,6 +24,15 @@ const MAX_LEVELS: usize = 200;
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 /// The most memory of all patterns together. Each gets an equal part.
 const MAX_ALL_PATTERNS_BYTES: usize = 8 << 20;
+/// The least memory that a compiled pattern counts as.
+const MIN_PATTERN_BYTES: usize = 4 << 10;
+/// The cache of a lazy DFA. With too many states for it, `regex` uses a slower algorithm.
+const DFA_CACHE_BYTES: usize = 64 << 10;
+/// `regex` keeps caches for the first thread that uses a pattern, and for eight classes of other threads.
+const CACHES_PER_PATTERN: usize = 9;
+/// The memory of a validator, for each part of its schema and for each byte of its text.
+const PART_BYTES: usize = 512;
+const TEXT_FACTOR: usize = 16;
 /// The largest product of the memory of a value and the parts of a schema with alternatives for which an
 /// error names its place.
 const MAX_EXPLAINED_BYTES: usize = 4 << 20;
@@ -37,6 +47,9 @@ pub struct Schema {
     parts: usize,
     passes: usize,
     has_alternatives: bool,
+    memory_bytes: usize,
+    /// Present if there are patterns. Each concurrent validation would leave further caches behind.
+    turn: Option<Mutex<()>>,
 }
 
 impl Schema {
@@ -53,11 +66,12 @@ impl Schema {
         }
         let mut measure = SizeCheck { root: &schema, known: HashMap::new(), expanding: Vec::new(), depth: 0 };
         let Size { parts, passes, .. } = measure.size(&schema, Members::RootKeywords)?;
-        let pattern_bytes = MAX_PATTERN_BYTES.min(MAX_ALL_PATTERNS_BYTES / count_patterns(&schema).max(1));
+        let patterns = patterns_of(&schema);
+        let pattern_bytes = MAX_PATTERN_BYTES.min(MAX_ALL_PATTERNS_BYTES / patterns.len().max(1));
         let validator = jsonschema::options()
             .with_draft(draft_of(&schema)?)
             .with_pattern_options(
-                PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(pattern_bytes),
+                PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(DFA_CACHE_BYTES),
             )
             .offline()
             .build(&schema)
@@ -67,7 +81,16 @@ impl Schema {
             })?;
         let text = schema.to_string();
         let has_alternatives = text.contains("anyOf") || text.contains("oneOf");
-        Ok(Self { validator, parts, passes, has_alternatives })
+        let turn = (!patterns.is_empty()).then(Mutex::default);
+        let distinct: BTreeSet<_> = patterns.into_iter().collect();
+        let of_patterns: usize = distinct.into_iter().map(|pattern| memory_of(pattern, pattern_bytes)).sum();
+        let memory_bytes = PART_BYTES * parts + TEXT_FACTOR * text.len() + of_patterns;
+        Ok(Self { validator, parts, passes, has_alternatives, memory_bytes, turn })
+    }
+
+    /// The memory of the compiled schema once the caches of its patterns are full.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// The work of a validation, without that of the parser.
@@ -84,6 +107,7 @@ impl Schema {
         }
         let value: Value = serde_json::from_str(value.text())
             .map_err(|why| format!("the value cannot be checked against the schema: {why}"))?;
+        let _turn = self.turn.as_ref().map(Mutex::lock);
         // The error of `anyOf` has those of all alternatives, each with a copy of its part of the value.
         if bytes.saturating_mul(self.parts) > MAX_EXPLAINED_BYTES && self.has_alternatives {
             let why = || "the value does not match the schema, and is too large to say where".to_owned();
@@ -118,16 +142,33 @@ fn tree_bytes(value: Json<'_>) -> usize {
     bytes.sum()
 }
 
-fn count_patterns(schema: &Value) -> usize {
+fn patterns_of(schema: &Value) -> Vec<&str> {
     match schema {
-        Value::Array(elements) => elements.iter().map(count_patterns).sum(),
+        Value::Array(elements) => elements.iter().flat_map(patterns_of).collect(),
         Value::Object(members) => {
+            let own = members.get("pattern").and_then(Value::as_str);
             let names = members.get("patternProperties").and_then(Value::as_object);
-            let own = usize::from(members.contains_key("pattern")) + names.map_or(0, serde_json::Map::len);
-            own + members.values().map(count_patterns).sum::<usize>()
+            let names = names.into_iter().flat_map(|names| names.keys().map(String::as_str));
+            own.into_iter().chain(names).chain(members.values().flat_map(patterns_of)).collect()
         }
-        _ => 0,
+        _ => Vec::new(),
     }
+}
+
+/// The memory of a pattern with its caches. `regex` does not report it, but tells whether it exceeds a limit.
+fn memory_of(pattern: &str, max_bytes: usize) -> usize {
+    let schema = json!({ "pattern": pattern });
+    let fits = |bytes| {
+        let options = jsonschema::options().with_pattern_options(PatternOptions::regex().size_limit(bytes));
+        options.offline().build(&schema).is_ok()
+    };
+    let mut program_bytes = MIN_PATTERN_BYTES;
+    while program_bytes < max_bytes && !fits(program_bytes) {
+        program_bytes *= 2;
+    }
+    // Each program exists for both directions. The slower algorithms need memory for each state and group.
+    let groups = 1 + pattern.matches('(').count() - pattern.matches("(?:").count();
+    2 * program_bytes + CACHES_PER_PATTERN * (2 * DFA_CACHE_BYTES + groups * program_bytes / 4)
 }
 
 fn draft_of(schema: &Value) -> Result<Draft, String> {

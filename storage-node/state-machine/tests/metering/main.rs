@@ -129,6 +129,40 @@ fn the_references_of_a_schema_take_no_memory_in_a_validation() {
 }
 
 #[test]
+fn a_schema_counts_the_memory_that_it_holds_after_validations_on_many_threads() {
+    let letters: String = ('a'..'\u{3000}').filter(|letter| letter.is_alphabetic()).collect();
+    let bits: String =
+        (0..20_000_u32).map(|at| if at.wrapping_pow(3) % 1_009 % 2 == 0 { 'a' } else { 'b' }).collect();
+    let values =
+        [letters.as_str(), "äöü", bits.as_str(), "ann@example.com"].map(|text| json!(text).to_string());
+    let properties = (0..1_000).map(|at| (format!("p{at}"), json!({ "type": "integer", "minimum": at })));
+    let patterns =
+        ["^[a-z]+@[a-z.]+$", r"^\p{L}{1,12}$", r"^(\p{L})+(\d)*$", "a[ab]{16}c", r"a[ab]{20}\p{L}{3}1"];
+    let others = [
+        json!({ "properties": properties.collect::<serde_json::Map<_, _>>() }),
+        json!({ "enum": (0..8_000).collect::<Vec<_>>() }),
+    ];
+    // The first compilation also builds the validators of the drafts, which all schemas share.
+    Schema::parse(br#"{"pattern":"a+"}"#).unwrap();
+    for source in patterns.map(|pattern| json!({ "pattern": pattern })).into_iter().chain(others) {
+        let source = source.to_string();
+        let mut schema = None;
+        let mut held =
+            allocation_counter::measure(|| schema = Schema::parse(source.as_bytes()).ok()).bytes_current;
+        let schema = schema.unwrap();
+        let validate =
+            || values.iter().for_each(|value| drop(schema.check(Json::parse(value.as_bytes()).unwrap())));
+        for _ in 0..16 {
+            let cached =
+                std::thread::scope(|scope| scope.spawn(|| allocation_counter::measure(validate)).join());
+            held += cached.unwrap().bytes_current;
+        }
+        let counted = schema.memory_bytes();
+        assert!(held as usize <= counted, "{source:.40} holds {held} bytes, but counts {counted}");
+    }
+}
+
+#[test]
 fn client_sessions_count_the_memory_that_they_hold() {
     // A hash table has just grown with 3,585 entries.
     for (clients, writes, kept) in [(3_584, 1, 3_584), (3_585, 1, 3_585), (100, 200, 100), (5_000, 1, 100)] {

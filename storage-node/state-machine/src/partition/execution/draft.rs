@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{AddAssign, SubAssign};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use placement::Bucket;
@@ -64,7 +63,7 @@ pub(super) struct Draft {
     /// The partition's counter after all changes.
     pub counter: u64,
     committed_counter: u64,
-    constraint: Arc<ValueConstraint>,
+    constraint: ValueConstraint,
     indexes: Indexes,
     has_history: bool,
     /// Whether the history has tree nodes and touches.
@@ -111,7 +110,7 @@ impl Draft {
     pub fn new(
         progress: &Progress,
         settings: Option<&TableSettings>,
-        constraint: Arc<ValueConstraint>,
+        constraint: ValueConstraint,
         indexes: Indexes,
     ) -> Self {
         let retention = settings.and_then(effective_retention);
@@ -351,14 +350,14 @@ impl Draft {
                 Kind::Put
             });
         }
-        match *self.constraint {
+        match &self.constraint {
             ValueConstraint::Any => return Ok(Kind::Put),
             _ if !is_string => return Err(collections_not_allowed().into()),
-            ValueConstraint::Schema(ref schema) => {
+            ValueConstraint::Schema(schema) => {
                 let tree_bytes = max_tree_bytes(value);
                 // Patterns and alternatives can take long for a short value.
                 meter.announce(Cost { work_bytes: usize::MAX, memory_bytes: tree_bytes + value.len() })?;
-                meter.charge(schema.work_bytes(value.len()))?;
+                meter.charge(schema.compiled()?.work_bytes(value.len()))?;
             }
             _ => {}
         }

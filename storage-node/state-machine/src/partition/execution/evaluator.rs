@@ -26,7 +26,7 @@ use crate::partition::progress::Progress;
 use crate::partition::read::Clocks;
 use crate::partition::request_ids::PendingRequestIds;
 use crate::partition::sessions::{PendingSessions, SharedSessions};
-use crate::partition::value_constraint::ValueConstraint;
+use crate::partition::value_constraint::{Schemas, ValueConstraint};
 
 /// A chain ends when its entries have this size. The next one waits until they are applied.
 const MAX_CHAIN_BYTES: usize = 4 << 20;
@@ -38,6 +38,7 @@ const MIN_ENTRY_BYTES: usize = 4 << 10;
 pub struct Evaluator {
     group: PartitionId,
     settings: DecodedSettings,
+    schemas: Arc<Schemas>,
     /// The growth of the partition since it has no space.
     growth_bytes: Cell<usize>,
     /// The same, without the entry that is being evaluated.
@@ -46,12 +47,11 @@ pub struct Evaluator {
     chain: Option<Chain>,
 }
 
-/// The last settings of the table. Parsing a schema takes long.
+/// The last settings of the table.
 #[derive(Debug, Default)]
 struct DecodedSettings {
     encoded: Option<Bytes>,
     settings: Option<TableSettings>,
-    constraint: Arc<ValueConstraint>,
 }
 
 /// The state on which a chain begins.
@@ -113,9 +113,15 @@ struct OpenEntry {
 }
 
 impl Evaluator {
+    /// An evaluator that shares no schemas with others.
     pub fn new(group: PartitionId) -> Self {
+        Self::with_schemas(group, Arc::default())
+    }
+
+    pub fn with_schemas(group: PartitionId, schemas: Arc<Schemas>) -> Self {
         Self {
             group,
+            schemas,
             settings: DecodedSettings::default(),
             growth_bytes: Cell::new(0),
             proposed_growth_bytes: 0,
@@ -197,10 +203,10 @@ impl Evaluator {
         if self.settings.encoded != encoded {
             let settings = encoded.clone().map(TableSettings::decode).transpose();
             let settings = settings.map_err(|why| damaged(why.to_string()))?;
-            let constraint = Arc::new(ValueConstraint::of(settings.as_ref()));
-            self.settings = DecodedSettings { encoded, settings, constraint };
+            self.settings = DecodedSettings { encoded, settings };
         }
-        let DecodedSettings { settings, constraint, .. } = &self.settings;
+        let settings = &self.settings.settings;
+        let constraint = ValueConstraint::of(descriptor.table, settings.as_ref(), &self.schemas);
         let indexes = Indexes::load(group, settings.as_ref(), &*state)?;
         self.retry_shares.configure(settings.as_ref(), &descriptor);
         progress.counter = progress.counter.max(descriptor.version_floor);
@@ -209,7 +215,7 @@ impl Evaluator {
             descriptor,
             clock_ms: progress.clock_ms,
             base: Base::AfterIndex(progress.applied_index()),
-            draft: Draft::new(&progress, settings.as_ref(), Arc::clone(constraint), indexes),
+            draft: Draft::new(&progress, settings.as_ref(), constraint, indexes),
             sessions: PendingSessions::new(pinned.sessions),
             request_ids: PendingRequestIds::default(),
             bytes: 0,
