@@ -28,6 +28,8 @@ const TABLE_SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
 /// The changes that a continuous backup lacks, because the store is not available, use less than this part
 /// of the space that can still be written. Each partition has the same share.
 const UNSAVED_DIVISOR: u64 = 4;
+/// On a nearly full disk, the histories may still grow by this part of the reserve. Each partition has the same share.
+const HISTORY_RESERVE_DIVISOR: u64 = 4;
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// This part of the memory for client sessions stays free for those that begin until the next check.
 const NEW_SESSION_DIVISOR: u64 = 4;
@@ -98,10 +100,14 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
             Some(_) => disk.spare_bytes() / UNSAVED_DIVISOR / groups.len().max(1) as u64,
             None => 0,
         };
+        let history_growth = disk.min_free_bytes() / HISTORY_RESERVE_DIVISOR / groups.len().max(1) as u64;
         for group in groups.into_iter().filter(|group| group.is_leader()) {
             let Some(table) = map.partition(group.group).map(|partition| partition.table) else {
                 continue;
             };
+            if let Err(error) = group.limit_history_growth(router.full_disk(&group).map(|_| history_growth)) {
+                tracing::debug!(partition = %group.group, %error, "cannot read the size of the history");
+            }
             let is_idle = group.timers().is_hibernating() && group.has_settings(map.settings_version(table));
             if is_idle || group.group == PartitionId::META || !active.lock().insert(group.group) {
                 continue;

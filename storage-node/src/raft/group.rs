@@ -112,6 +112,8 @@ pub struct Group {
     applied: Arc<AppliedState>,
     /// The earliest expiry of the items that are being removed.
     expiring_from_ms: AtomicU64,
+    /// The maximum size of the history while a disk is nearly full. Otherwise `u64::MAX`.
+    max_history_bytes: AtomicU64,
     /// The latest version of the table's settings that this replica has proposed.
     proposed_settings_version: AtomicU64,
     /// A continuous backup has all changes of these buckets up to this revision. None until this node saves some.

@@ -12,7 +12,7 @@ use state_machine::keys;
 use state_machine::partition::execution::{Proposal, WriteRequest};
 use state_machine::partition::expiry::{count_due, due_keys, earliest_deadline};
 use state_machine::partition::history::{
-    effective_retention, has_continuous_backup, trim_revision, trim_saved,
+    Retention, effective_retention, has_continuous_backup, kept_bytes, trim_revision, trim_saved,
 };
 use state_machine::partition::indexes::read_record;
 use state_machine::partition::layout::SHARED_BUCKET;
@@ -189,6 +189,18 @@ impl Group {
         }
     }
 
+    /// Lets the history grow by this much beyond its size at the first such call. None removes the limit. Deletes
+    /// pass on a nearly full disk, and their changes can be much larger than what they free.
+    pub fn limit_history_growth(&self, bytes: Option<u64>) -> StateResult<()> {
+        let max_bytes = match bytes {
+            None => u64::MAX,
+            Some(_) if self.max_history_bytes.load(Ordering::Relaxed) < u64::MAX => return Ok(()),
+            Some(bytes) => kept_bytes(self.group, &self.applied.progress(), &*self.engine)? + bytes,
+        };
+        self.max_history_bytes.store(max_bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// Drops the oldest client sessions of a user if they need more memory than this. Only the leader does so.
     pub fn trim_sessions(&self, user: u64, usage: SessionUsage, max_bytes: u64) {
         if usage.bytes as u64 <= max_bytes || !self.is_leader() || self.applied.is_frozen() {
@@ -226,7 +238,9 @@ impl Group {
 
     async fn trim_history(&self, max_unsaved_bytes: u64) -> Result<(), GroupError> {
         let Some(settings) = self.applied.settings() else { return Ok(()) };
+        let max_bytes = self.max_history_bytes.load(Ordering::Relaxed);
         let retention = effective_retention(&settings);
+        let retention = retention.map(|kept| Retention { bytes: kept.bytes.min(max_bytes), ..kept });
         let progress = self.applied.progress();
         let now_ms = self.leader_clock_ms();
         let mut surplus = trim_revision(self.group, retention, &progress, now_ms, &*self.engine)?;

@@ -1,9 +1,9 @@
-//! The memory of large writes, and the sessions of an idle partition.
+//! The memory of large writes, the history on a full disk, and the sessions of an idle partition.
 
 use std::pin::pin;
 use std::sync::Arc;
 
-use proto::v1::{PutRequest, Retry};
+use proto::v1::{PutRequest, Retry, TableSettings};
 use state_machine::memory::MemoryState;
 use state_machine::partition::execution::{MAX_SMALL_MEMORY_BYTES, Proposal, WriteRequest};
 use state_machine::partition::sessions::SESSION_TTL_MS;
@@ -52,6 +52,26 @@ async fn a_write_that_waits_for_memory_delays_no_other_user() {
     drop(all_memory);
     tokio::time::timeout(DEADLINE, large).await.unwrap().unwrap();
     assert_eq!(site.value("key").unwrap().len(), MAX_SMALL_MEMORY_BYTES);
+}
+
+#[tokio::test]
+async fn a_limited_history_drops_its_oldest_changes_only_for_new_ones() {
+    let site = leader().await;
+    let settings = TableSettings { version: 1, ..TableSettings::default() };
+    site.group.configure(settings.clone()).await.unwrap();
+    let value = "x".repeat(1 << 20);
+    let first_kept_after = async |writes: usize, growth| {
+        site.group.limit_history_growth(growth).unwrap();
+        for _ in 0..writes {
+            write(&site, "key", &value).await;
+        }
+        site.group.maintain(settings.clone(), 0).await.unwrap();
+        site.group.applied().progress().history_from
+    };
+    let first = first_kept_after(4, None).await;
+    assert_eq!(first_kept_after(1, Some(2 << 20)).await, first);
+    assert_eq!(first_kept_after(3, Some(2 << 20)).await, first + 3);
+    assert_eq!(first_kept_after(3, None).await, first + 3);
 }
 
 #[tokio::test]

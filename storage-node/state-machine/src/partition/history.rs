@@ -360,6 +360,13 @@ pub fn trim_revision(
     Ok(surplus)
 }
 
+/// The size of the history after its first mark.
+pub fn kept_bytes(group: PartitionId, progress: &Progress, state: &dyn StateView) -> StateResult<u64> {
+    let marks = state.iterate(&keys::history_marks_of(group), false)?;
+    let first = marks.current().map(|(_, mark)| Mark::decode(group, mark)).transpose()?;
+    Ok(first.map_or(0, |mark| progress.history_bytes.saturating_sub(mark.bytes)))
+}
+
 /// The part of the history up to `surplus` that can be trimmed although a continuous backup has only the
 /// changes up to `saved`. The others are kept while they use less than `max_bytes`.
 pub fn trim_saved(
