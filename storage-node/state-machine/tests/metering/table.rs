@@ -46,7 +46,7 @@ pub struct Outcome {
 
 /// What the database has.
 #[derive(Default)]
-pub struct Stored {
+pub struct StoredBytes {
     /// All records but the expiry index: each item has at most one entry there, which frees space later.
     pub bytes: usize,
     /// The growth that was charged since the table has no space.
@@ -61,7 +61,7 @@ struct KeyBytes {
     last_change: usize,
 }
 
-impl Stored {
+impl StoredBytes {
     /// The size of the last change of each key that has shrunk. Deletes always pass.
     pub fn history_of_deletes_since(&self, before: &Self) -> usize {
         let has_shrunk = |key, now: &KeyBytes| before.keys.get(key).is_some_and(|old| now.data < old.data);
@@ -115,8 +115,9 @@ impl Table {
         self.engine.write(changes).unwrap();
     }
 
-    pub fn stored(&self) -> Stored {
-        let mut stored = Stored { charged_bytes: self.evaluator.growth_bytes(), ..Stored::default() };
+    pub fn stored(&self) -> StoredBytes {
+        let mut stored =
+            StoredBytes { charged_bytes: self.evaluator.growth_bytes(), ..StoredBytes::default() };
         let has = |range: KeyRange, record: &[u8]| range.start <= record && range.end > record;
         let mut records = self.engine.iterate(&keys::all(), false).unwrap();
         while let Some((record, value)) = records.current() {
