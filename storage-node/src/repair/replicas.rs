@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   a damaged file ─▶ the replicas with keys in it are suspect ─▶ they transfer leadership
-//!                  ─▶ is there a healthy replica? ─▶ stop ─▶ checkpoint ─▶ delete their state and the file
+//!                  ─▶ decision: is there a healthy replica? ─▶ stop ─▶ checkpoint ─▶ delete their state and the file
 //!                  ─▶ fetch: a copy for each ─▶ they continue from their log
 //! ```
 //!
@@ -24,6 +24,7 @@ use state_machine::keys::KeyRange;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::decision::{DamagedFiles, Decision, Observation, ObservedReplica, OtherReplicas, decide};
 use super::quarantine::{Quarantine, create_parent};
 use crate::backup::Saver;
 use crate::control::identity::DataFolder;
@@ -38,6 +39,7 @@ use crate::storage::damage::Damage;
 use crate::storage::disk::DiskMonitor;
 use crate::storage::{StateFile, StateFiles};
 
+mod decision;
 mod fetch;
 
 /// How often the replicas are checked: without known damage, and with it.
@@ -88,6 +90,28 @@ struct Sources {
     /// The nodes of those that are healthy, and have applied at least as much.
     healthy: Vec<NodeId>,
     has_majority: bool,
+}
+
+impl Sources {
+    fn observed(&self) -> ObservedReplica {
+        let others = match (self.healthy.is_empty(), self.has_majority) {
+            (true, _) if self.group.nodes().len() <= 1 => OtherReplicas::None,
+            (true, _) => OtherReplicas::NoSource,
+            (false, false) => OtherReplicas::Source,
+            (false, true) => OtherReplicas::Majority,
+        };
+        ObservedReplica { partition: self.group.group, health: health_of(&self.group), others }
+    }
+}
+
+impl DamagedFiles {
+    fn of(files: &[StateFile]) -> Self {
+        match files {
+            [] => Self::None,
+            _ if files.iter().all(|file| file.is_removable) => Self::Removable,
+            _ => Self::NotRemovable,
+        }
+    }
 }
 
 impl Repair {
@@ -157,49 +181,48 @@ impl Repair {
         if !self.confirm(&files, incident).await {
             return Ok(());
         }
-        let needs_restart = files.iter().any(|file| !file.is_removable);
-        if needs_restart {
+        let damaged_files = DamagedFiles::of(&files);
+        if damaged_files == DamagedFiles::NotRemovable {
             suspects = groups.all();
             suspects.sort_unstable_by_key(|group| group.group);
         }
-        let has_failed = has_stopped || suspects.iter().any(|group| health_of(group) == Health::Failed);
         let sources = stream::iter(suspects.clone()).map(|group| self.find_sources(group));
         let sources: Vec<Sources> = sources.buffered(MAX_CONCURRENT_REQUESTS).collect().await;
-        let has_waited = began.elapsed() >= MAJORITY_TIMEOUT;
-        let is_ready = |found: &Sources| !found.healthy.is_empty() && (found.has_majority || has_waited);
-        let divergent =
-            sources.iter().filter(|found| health_of(&found.group) == Health::Divergent && is_ready(found));
-        let divergent: BTreeSet<PartitionId> = divergent.map(|found| found.group.group).collect();
-        if !divergent.is_empty() && !has_stopped {
-            // Without a checkpoint: wrong data must never be copied back.
-            self.flush_sources(&sources).await;
-            return self.remove(&divergent, &[], false).await;
+        let mut observed = Observation {
+            replicas: sources.iter().map(Sources::observed).collect(),
+            files: damaged_files,
+            has_stopped_replica: has_stopped,
+            has_waited: began.elapsed() >= MAJORITY_TIMEOUT,
+            can_copy_locally: None,
+        };
+        if decide(&observed) == Decision::TestLocalCopy {
+            observed.can_copy_locally = Some(self.can_copy_locally(&suspects, incident).await);
         }
-        let replicated = || sources.iter().filter(|found| found.group.nodes().len() > 1);
-        let has_sources = replicated().any(is_ready) && (has_waited || replicated().all(is_ready));
-        // Without a source, only what is readable can be copied back from the checkpoint.
-        let is_alone = has_waited || replicated().next().is_none();
-        if !(has_failed
-            || !files.is_empty()
-                && (has_sources || is_alone && self.can_copy_locally(&suspects, incident).await))
-        {
-            for found in sources.iter().filter(|found| is_suspect(&found.group)) {
-                let group = found.group.group;
-                let is_lost =
-                    incident.unreadable == Some(group) || health_of(&found.group) == Health::Divergent;
-                self.damage.set_has_source(group.0, !is_lost || !found.healthy.is_empty());
+        match decide(&observed) {
+            Decision::Keep | Decision::TestLocalCopy => self.record_missing_sources(&sources, incident),
+            Decision::Discard(divergent) => {
+                self.flush_sources(&sources).await;
+                self.remove(&divergent, &[], false).await?;
             }
-            return Ok(());
+            Decision::Quarantine(failed) => {
+                self.flush_sources(&sources).await;
+                self.remove(&failed, &files, true).await?;
+                *incident = Incident { began: Some(clock::now()), ..Incident::default() };
+            }
+            Decision::QuarantineAll => {
+                self.flush_sources(&sources).await;
+                self.damage.record_unusable_state("a damaged file is in level 0, or is a blob file");
+            }
         }
-        self.flush_sources(&sources).await;
-        if needs_restart {
-            self.damage.record_unusable_state("a damaged file is in level 0, or is a blob file");
-            return Ok(());
-        }
-        let failed = suspects.iter().filter(|group| health_of(group) == Health::Failed);
-        self.remove(&failed.map(|group| group.group).collect(), &files, true).await?;
-        *incident = Incident { began: Some(clock::now()), ..Incident::default() };
         Ok(())
+    }
+
+    fn record_missing_sources(&self, sources: &[Sources], incident: &Incident) {
+        for found in sources.iter().filter(|found| health_of(&found.group) != Health::Healthy) {
+            let group = found.group.group;
+            let is_lost = incident.unreadable == Some(group) || health_of(&found.group) == Health::Divergent;
+            self.damage.set_has_source(group.0, !is_lost || !found.healthy.is_empty());
+        }
     }
 
     /// The damaged files that are still in use.
