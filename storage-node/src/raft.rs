@@ -27,5 +27,5 @@ pub mod waiters;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use group::{Group, GroupError, ReadOutcome, Timing};
+pub use group::{Freshness, Group, GroupError, ReadOutcome, Timing};
 pub use groups::Groups;

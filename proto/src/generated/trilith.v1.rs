@@ -4191,6 +4191,8 @@ pub mod problem {
         TableTooLarge = 34,
         /// Nodes cannot connect directly to other nodes that run.
         BrokenLink = 35,
+        /// Replicas cannot catch up, because the disks of their nodes have no room for a snapshot.
+        NoSpaceToCatchUp = 36,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -4230,6 +4232,7 @@ pub mod problem {
                 Self::RateQuotaExceeded => "RATE_QUOTA_EXCEEDED",
                 Self::TableTooLarge => "TABLE_TOO_LARGE",
                 Self::BrokenLink => "BROKEN_LINK",
+                Self::NoSpaceToCatchUp => "NO_SPACE_TO_CATCH_UP",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -4266,6 +4269,7 @@ pub mod problem {
                 "RATE_QUOTA_EXCEEDED" => Some(Self::RateQuotaExceeded),
                 "TABLE_TOO_LARGE" => Some(Self::TableTooLarge),
                 "BROKEN_LINK" => Some(Self::BrokenLink),
+                "NO_SPACE_TO_CATCH_UP" => Some(Self::NoSpaceToCatchUp),
                 _ => None,
             }
         }
@@ -11099,6 +11103,9 @@ pub struct GroupReport {
     /// The state of this replica is damaged, or may be.
     #[prost(bool, tag = "31")]
     pub is_damaged: bool,
+    /// This replica is in contact with its leader, and keeps up with it.
+    #[prost(bool, tag = "32")]
+    pub is_current: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IndexReport {
@@ -11167,6 +11174,12 @@ pub struct ReportRequest {
     /// The nodes to which this one cannot connect directly.
     #[prost(bytes = "bytes", repeated, tag = "17")]
     pub broken_links: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The ids of the replicas that are far behind their leaders.
+    #[prost(uint64, repeated, tag = "18")]
+    pub replicas_behind: ::prost::alloc::vec::Vec<u64>,
+    /// The partitions whose replicas cannot catch up, because the disk has no room for their snapshots.
+    #[prost(uint64, repeated, tag = "19")]
+    pub partitions_without_space: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct QuotaDemand {

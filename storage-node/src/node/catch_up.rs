@@ -1,77 +1,87 @@
 //! A node is not ready until its replicas have caught up after its start.
+//!
+//! Later lag does not make it unready: other replicas serve in place of one that is far behind. In an overload, all
+//! clients would otherwise move to the nodes that still keep up.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use placement::PartitionId;
-use tokio::time::Instant;
+use placement::{Partition, Revision, Role};
+use state_machine::meta::MapCache;
 
 use super::Member;
-use crate::raft::Group;
+use crate::raft::{Freshness, Group};
 use crate::seams::clock;
 
-/// After its start, a node waits this long for the leaders of all its partitions.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node waits for the leaders of its partitions. A partition without one has nothing to catch up with.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(30);
-/// Any election with a reachable majority ends within this time.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it waits for replicas that are far behind. This is well below the default time after which the operator
+/// rolls an update back. The operator restarts no further node that a majority needs until they have caught up.
+const LAG_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Member {
     pub(super) async fn catch_up(self: Arc<Self>) {
-        let wait_until = clock::now() + LEADERLESS_TIMEOUT;
-        let mut done: HashSet<PartitionId> = HashSet::new();
+        let began = clock::now();
+        let mut done = HashSet::new();
         loop {
-            let left: Vec<_> =
-                self.groups.all().into_iter().filter(|group| !done.contains(&group.group)).collect();
-            if left.is_empty() {
+            let map = self.router.map();
+            let leads = !self.groups.matching(Group::is_leader).is_empty();
+            let mut waits = map.revision() == Revision(0);
+            for (partition, replica) in map.replicas_on(self.node) {
+                if replica.role != Role::Voter || done.contains(&partition.id) {
+                    continue;
+                }
+                let Some(freshness) = self.freshness_of(&map, partition) else { continue };
+                if freshness == Freshness::Current {
+                    done.insert(partition.id);
+                }
+                waits |= is_awaited(freshness, leads, began.elapsed());
+            }
+            if !waits {
                 break;
             }
-            let all = left.iter().map(|group| async {
-                // The group may be destroyed in the meantime.
-                tokio::select! {
-                    _ = group.wait_until_caught_up() => {}
-                    () = self.wait_until_destroyed(group.group) => {}
-                    () = self.wait_until_leaderless(group, wait_until) => {
-                        tracing::warn!(partition = %group.group, "a partition has no leader: this node does not wait for it any longer");
-                    }
-                }
-                group.group
-            });
-            done.extend(futures::future::join_all(all).await);
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.caught_up.store(true, Ordering::Release);
     }
 
-    /// Returns when a group has had no confirmed leader for too long. It has nothing to catch up
-    /// with then, and must not keep this node from serving other partitions.
-    async fn wait_until_leaderless(&self, group: &Group, wait_until: Instant) {
-        tokio::time::sleep_until(wait_until).await;
-        let mut since = clock::now();
-        let mut confirmed = clock::now();
-        while since.elapsed() < ELECTION_TIMEOUT {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-            let Some(leader) = group.leader().filter(|_| group.is_connected()) else { continue };
-            // A leader without a majority still sends messages to the remaining replicas, but
-            // commits nothing. Only that node itself can tell.
-            if confirmed.elapsed() > LEADERLESS_TIMEOUT {
-                if self
-                    .meta_client
-                    .report_of(leader, group.group)
-                    .await
-                    .is_some_and(|report| !report.is_leader)
-                {
-                    continue;
-                }
-                confirmed = clock::now();
-            }
-            since = clock::now();
+    /// None for a replica that waits for a repair or a restore.
+    fn freshness_of(&self, map: &MapCache, partition: &Partition) -> Option<Freshness> {
+        if map.restore(partition.table).is_some() {
+            return None;
         }
+        if let Some(group) = self.groups.get(partition.id) {
+            return Some(group.freshness());
+        }
+        // A replica that is not created yet waits for the buckets of one that is behind.
+        let is_damaged = self.groups.damaged().iter().any(|damaged| damaged.group == partition.id);
+        (!is_damaged).then_some(Freshness::Behind)
     }
+}
 
-    async fn wait_until_destroyed(&self, group: PartitionId) {
-        while self.groups.get(group).is_some() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+/// A replica is only behind if it has a leader, and a node with a leader does not wait for such replicas. So lag never
+/// keeps all nodes from being ready.
+fn is_awaited(freshness: Freshness, leads: bool, waited: Duration) -> bool {
+    match freshness {
+        Freshness::Current => false,
+        Freshness::Unconfirmed | Freshness::Empty => waited < LEADERLESS_TIMEOUT,
+        Freshness::Behind => !leads && waited < LAG_TIMEOUT,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_delays_the_readiness_only_of_nodes_without_leaders_and_only_for_a_time() {
+        assert!(is_awaited(Freshness::Behind, false, LEADERLESS_TIMEOUT));
+        assert!(!is_awaited(Freshness::Behind, true, Duration::ZERO));
+        assert!(!is_awaited(Freshness::Behind, false, LAG_TIMEOUT));
+        assert!(is_awaited(Freshness::Unconfirmed, true, Duration::ZERO));
+        assert!(!is_awaited(Freshness::Unconfirmed, false, LEADERLESS_TIMEOUT));
     }
 }

@@ -20,9 +20,9 @@ use crate::control::node_settings::SharedSettings;
 use crate::observability::metrics::Metrics;
 use crate::observability::metrics::process::{self, ProcessorMeter};
 use crate::observability::recent::RecentOperations;
-use crate::raft::Groups;
 use crate::raft::log::Log;
 use crate::raft::network::rpc;
+use crate::raft::{Freshness, Groups};
 use crate::router::Router;
 use crate::seams::clock;
 use crate::security::access::AccessControl;
@@ -174,6 +174,7 @@ impl Reporter {
         let mode = self.access.policy().mode.to_string();
         let security = SecurityReport { mode, insecure_connections, insecure_clients, ..self.tls.report() };
         let broken_links = self.groups.peers().reachability().broken_links();
+        let behind = groups.iter().filter(|group| group.freshness() == Freshness::Behind);
         ReportRequest {
             cluster: self.cluster.to_bytes().to_vec().into(),
             node: self.node.to_bytes().to_vec().into(),
@@ -190,6 +191,8 @@ impl Reporter {
             restores: self.restorer.reports(),
             operations,
             broken_links: broken_links.into_iter().map(proto::convert::node_bytes).collect(),
+            replicas_behind: behind.map(|group| group.replica.0).collect(),
+            partitions_without_space: Vec::new(),
             sample: Some(sample),
             quota_demand: self.router.admission().quotas.demand(&self.router.map(), clock::now()),
         }

@@ -17,6 +17,7 @@ use state_machine::partition::execution::Proposal;
 use state_machine::partition::read::ReadResult;
 use tokio::task::JoinHandle;
 
+pub use self::freshness::Freshness;
 pub use self::hold::WriteHold;
 use self::leadership::{Leadership, confirm};
 use self::retention::{Retention, RetentionLimits};
@@ -32,6 +33,7 @@ use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig};
 use crate::memory::{Pools, Reservation};
 use crate::seams::simulation;
 
+mod freshness;
 mod hold;
 pub(super) mod leadership;
 mod maintenance;
@@ -335,23 +337,6 @@ impl Group {
         Ok((found, term.is_some() && term == self.leadership.lease_term()))
     }
 
-    /// Whether this replica keeps up with the group, except for a short delay. It must be a leader
-    /// whose last heartbeats have reached a quorum, or a follower whose leader's node responds. A hibernating replica
-    /// counts as connected: it wakes up when that changes.
-    pub fn is_connected(&self) -> bool {
-        if self.timers.is_hibernating() {
-            return true;
-        }
-        if self.is_leader() {
-            let recently = self.leadership.lease_duration + self.peers.liveness().heartbeat_delay();
-            return self.leadership.serving_term().is_some_and(|term| {
-                !self.leadership.lease.is_released(term)
-                    && self.leadership.is_acknowledged_within(recently, term)
-            });
-        }
-        self.leader().is_some_and(|node| self.peers.is_responsive(node))
-    }
-
     /// Whether this replica is the leader, as far as it knows.
     pub fn is_leader(&self) -> bool {
         self.leading_term().is_some()
@@ -398,25 +383,6 @@ impl Group {
     pub async fn wait_for_leader(&self, timeout: Duration) -> bool {
         let wait = self.raft.wait(Some(timeout));
         wait.metrics(|metrics| metrics.current_leader.is_some(), "a leader").await.is_ok()
-    }
-
-    /// Waits until all entries are applied that were committed before this node stopped. These are
-    /// at most the entries now in its log, less those that a new leader has truncated.
-    ///
-    /// openraft's own wait follows the end of the log as it grows. A follower of a group with
-    /// constant writes would never reach it.
-    pub async fn wait_until_caught_up(&self) -> bool {
-        let end = self.raft.metrics().borrow_watched().last_log_index;
-        let wait = self.raft.wait(None);
-        let caught_up = wait.metrics(
-            move |metrics| {
-                let end = end.min(metrics.last_log_index);
-                let committed = metrics.cluster_committed.map(|id| id.index());
-                committed.is_some() && committed >= end && metrics.last_applied.map(|id| id.index()) >= end
-            },
-            "all committed entries are applied",
-        );
-        caught_up.await.is_ok()
     }
 
     /// The group's position in a pinned state. It becomes a flush point once that state is flushed.

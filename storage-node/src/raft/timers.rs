@@ -14,6 +14,7 @@
 
 mod budget;
 pub mod endpoint;
+pub mod lag;
 mod policy;
 pub mod ticker;
 
@@ -28,6 +29,7 @@ use placement::{PartitionId, ReplicaId};
 use tokio::time::Instant;
 
 use self::budget::{Claim, Tick};
+use self::lag::{Indexes, Lag, LagMeter};
 use self::policy::{FollowerView, LeaderMessages, Need};
 use super::group::{RaftHandle, Timing};
 use super::network::leader_lease::{LeaderLease, is_quorum};
@@ -35,7 +37,7 @@ use super::network::liveness::Contact;
 use super::network::peers::Peers;
 use super::network::timer_signals::TimerSignals;
 use super::network::vote_guard::VoteGuard;
-use super::type_config::{LogId, StoredMembership};
+use super::type_config::{LogId, StoredMembership, position_of};
 use crate::seams::clock;
 
 /// The timers of one replica.
@@ -65,6 +67,7 @@ struct State {
     /// When any message has last arrived.
     message_at: Instant,
     leader: LeaderMessages,
+    lag: LagMeter,
     /// Nothing changes before this time, except by a request, a message or the state of a node.
     next_check: Instant,
     /// The tick that this replica waits for.
@@ -96,6 +99,7 @@ struct RaftView {
     may_campaign: bool,
     /// The end of the log, if all of it is applied.
     applied_end: Option<LogId>,
+    indexes: Indexes,
     membership: Arc<StoredMembership>,
 }
 
@@ -107,6 +111,7 @@ impl Timers {
             requested_at: None,
             message_at: now,
             leader: LeaderMessages::default(),
+            lag: LagMeter::default(),
             next_check: now,
             claim: None,
             election: Election::PausedUntil(now),
@@ -132,6 +137,17 @@ impl Timers {
         self.hibernates.load(Ordering::Relaxed) && !self.parts.signals.has_request()
     }
 
+    /// How far this follower is behind. One that has caught up need not wait for the next check.
+    pub(super) fn lag(&self) -> Lag {
+        if self.state.lock().lag.lag() == Lag::Short {
+            return Lag::Short;
+        }
+        let indexes = self.raft_view().indexes;
+        let mut state = self.state.lock();
+        state.lag.record(indexes, clock::now());
+        state.lag.lag()
+    }
+
     /// False for a replica whose last check still holds, if no node has failed or recovered since.
     fn needs_check(&self, now: Instant) -> bool {
         self.parts.signals.has_request() || now >= self.state.lock().next_check
@@ -142,6 +158,7 @@ impl Timers {
         let Parts { group, replica, signals, guard, timing, .. } = &self.parts;
         let raft = self.raft_view();
         let mut state = self.state.lock();
+        state.lag.record(raft.indexes, now);
         let has_request = signals.has_request();
         if has_request {
             state.requested_at = Some(now);
@@ -161,7 +178,7 @@ impl Timers {
         // Raft publishes its state only after it has responded to a message.
         let is_settled = hibernates && now >= state.message_at + timing.election_timeout_max;
         state.next_check = match need {
-            Need::NothingUntil(time) if is_settled => time,
+            Need::NothingUntil(time) if is_settled && !state.lag.is_measuring() => time,
             _ => now,
         };
         state.has_sent_heartbeat &= need == Need::Tick;
@@ -290,6 +307,13 @@ impl Timers {
             leader: metrics.current_leader.filter(|leader| *leader != own),
             may_campaign: is_running && memberships.iter().any(|known| known.voter_ids().any(|id| id == own)),
             applied_end: metrics.last_applied.filter(|last| Some(last.index()) == metrics.last_log_index),
+            indexes: Indexes {
+                applied: metrics.last_applied.map(|id| id.index()),
+                committed: metrics.cluster_committed.map(|id| id.index()),
+                is_of_current_term: metrics
+                    .cluster_committed
+                    .is_some_and(|id| position_of(&id).term == metrics.current_term),
+            },
             membership: Arc::clone(&metrics.membership_config),
         }
     }

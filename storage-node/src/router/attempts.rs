@@ -195,11 +195,11 @@ impl Router {
     }
 
     /// This node's replica of a partition, if it can serve the request: the leader, or for a stale
-    /// read any voter. A learner may lack most of the data.
+    /// read any voter that is not far behind. A learner may lack most of the data.
     pub(super) fn replica_for(&self, partition: &Partition, stale: bool) -> Option<Arc<Group>> {
         let group = self.parts.groups.get(partition.id)?;
         let votes = || partition.voters().any(|replica| replica.node == self.parts.node);
-        (group.is_leader() || stale && votes()).then_some(group)
+        (group.is_leader() || stale && votes() && group.freshness().is_readable()).then_some(group)
     }
 
     /// Selects the node for an attempt: this node if its replica can serve the request, otherwise

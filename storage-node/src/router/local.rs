@@ -66,6 +66,12 @@ impl LocalError {
     }
 }
 
+/// Refers a stale read to the leader if this replica is empty or far behind. Other nodes forward reads without
+/// knowing that.
+fn check_readable(group: &Group) -> Result<(), GroupError> {
+    if group.freshness().is_readable() { Ok(()) } else { Err(GroupError::NotLeader(group.leader())) }
+}
+
 /// The error of another replica, or of the state machine.
 impl From<Failure> for LocalError {
     fn from(failure: Failure) -> Self {

@@ -51,6 +51,8 @@ pub enum Rule {
     CopiesReachTheLog,
     /// A replica that is known to be damaged is not copied.
     CopiesAreFromHealthyReplicas,
+    /// A replica that is empty or far behind serves no stale reads and no watches.
+    LaggingReplicasServeNoReads,
     /// The digests that a scrub compares are of the same entry.
     DigestsAreOfOneEntry,
     /// The effects of writes are applied only to the state that the leader has read.

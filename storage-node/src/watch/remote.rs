@@ -21,6 +21,7 @@ use super::partition_watch::{
     EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedPartition, events_bytes, interests_bytes,
 };
 use crate::memory::PartialResults;
+use crate::raft::Freshness;
 use crate::raft::network::rpc::MAX_MESSAGE_BYTES;
 use crate::raft::signal::Signal;
 use crate::router::Router;
@@ -188,8 +189,9 @@ pub fn serve(
         items_sent: batch.items_given,
         failure: None,
     };
+    let is_current = |watch: &PartitionWatch| watch.group().freshness() == Freshness::Current;
     // The first response tells the other node that it has contact.
-    let first_wait = if watch.group().is_connected() { Duration::ZERO } else { PROGRESS_INTERVAL };
+    let first_wait = if is_current(&watch) { Duration::ZERO } else { PROGRESS_INTERVAL };
     let responses = stream::unfold(Some((watch, signal, first_wait)), move |state| async move {
         let (mut watch, signal, wait) = state?;
         loop {
@@ -198,6 +200,9 @@ pub fn serve(
             tokio::task::yield_now().await;
             // The server polls the stream again at once after a response. Only this lets other tasks run.
             tokio::task::yield_now().await;
+            if !watch.group().freshness().is_readable() {
+                return None;
+            }
             match watch.read_batch().await {
                 Ok(batch) if !batch.events.is_empty() || batch.items_given => {
                     return Some((response(&watch, batch), Some((watch, signal, PROGRESS_INTERVAL))));
@@ -209,7 +214,7 @@ pub fn serve(
                 Ok(batch) => {
                     if tokio::time::timeout(wait, signal.take()).await.is_err() {
                         // A replica without contact to its leader does not know that it misses events.
-                        if !watch.group().is_connected() {
+                        if !is_current(&watch) {
                             return None;
                         }
                         return Some((response(&watch, batch), Some((watch, signal, PROGRESS_INTERVAL))));

@@ -217,6 +217,7 @@ fn reason_of(problem: &Problem) -> Reason {
         Kind::SlowOperations | Kind::WriteQueueFull => Reason::Overloaded,
         Kind::StorageQuotaExceeded | Kind::RateQuotaExceeded => Reason::QuotaExceeded,
         Kind::FrequentRestarts
+        | Kind::NoSpaceToCatchUp
         | Kind::DiskStalled
         | Kind::DiskFailing
         | Kind::DamagedData

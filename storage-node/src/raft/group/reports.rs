@@ -3,8 +3,8 @@
 use openraft::async_runtime::watch::WatchReceiver;
 use proto::v1::{FollowerReport, GroupReport};
 
-use super::Group;
 use super::retention::FirstMissing;
+use super::{Freshness, Group};
 use crate::observability::metrics::Lag;
 use crate::raft::health::Health;
 use crate::raft::network::wire;
@@ -16,6 +16,7 @@ impl Group {
         // Before the metrics are borrowed: `is_leader` borrows them too, and a second borrow
         // deadlocks if openraft writes in between.
         let leads = self.is_leader();
+        let is_current = self.freshness() == Freshness::Current;
         let last_log = self.raft.data_metrics().borrow_watched().last_log;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -57,6 +58,7 @@ impl Group {
             clock_ms: self.applied.progress().clock_ms,
             configuration: metrics.membership_config.log_id().as_ref().map(wire::encode_log_id),
             is_damaged: self.applied.health().get() != Health::Healthy,
+            is_current,
         }
     }
 

@@ -16,12 +16,12 @@ use tokio::task::JoinSet;
 use super::replica_node::{GROUP, ReplicaNode, TIMING, all_equal, leader_of, members, put, write};
 use super::{DEADLINE, eventually};
 use crate::memory::{Pool, Purpose, UserId};
-use crate::raft::GroupError;
 use crate::raft::network::endpoint::Endpoint;
 use crate::raft::network::snapshot_files::SnapshotFiles;
 use crate::raft::network::tests::node::TestAddressBook;
 use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::type_config::{SnapshotMeta, TypeConfig, Vote};
+use crate::raft::{Freshness, GroupError};
 use crate::seams::clock;
 
 #[tokio::test]
@@ -94,12 +94,14 @@ pub(super) struct DelayedEndpoint {
     inner: Arc<dyn Endpoint>,
     is_slow: Arc<AtomicBool>,
     heartbeat_delay: Duration,
+    /// Only heartbeats arrive, as on a network that drops large packets.
+    loses_appends: bool,
 }
 
 impl DelayedEndpoint {
     /// Also delays the responses to heartbeats.
     pub fn always(inner: Arc<dyn Endpoint>, heartbeat_delay: Duration) -> Self {
-        Self { inner, is_slow: Arc::new(true.into()), heartbeat_delay }
+        Self { inner, is_slow: Arc::new(true.into()), heartbeat_delay, loses_appends: false }
     }
 }
 
@@ -117,7 +119,11 @@ impl Endpoint for DelayedEndpoint {
                 answer
             }
         };
-        self.inner.append_stream(input).then(late).boxed()
+        let is_slow = Arc::clone(&self.is_slow);
+        let loses_appends = self.loses_appends;
+        let input =
+            input.filter(move |_| std::future::ready(!(loses_appends && is_slow.load(Ordering::SeqCst))));
+        self.inner.append_stream(input.boxed()).then(late).boxed()
     }
 
     async fn append(
@@ -158,6 +164,42 @@ impl Endpoint for DelayedEndpoint {
     }
 }
 
+#[tokio::test]
+async fn a_follower_that_gets_heartbeats_but_no_appends_is_behind_while_it_has_a_leader() {
+    let book = Arc::new(TestAddressBook::default());
+    let mut sites = Vec::new();
+    let mut watching = JoinSet::new();
+    let are_slow = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
+    for (number, is_slow) in (1..=3).zip(&are_slow) {
+        let site = ReplicaNode::start(number, &book, MemoryState::new()).await;
+        watching.spawn(site.watch_peers());
+        let lossy = DelayedEndpoint {
+            inner: site.group.endpoint(),
+            is_slow: Arc::clone(is_slow),
+            heartbeat_delay: Duration::ZERO,
+            loses_appends: true,
+        };
+        site.node.add_replica(GROUP.0, site.number, Arc::new(lossy));
+        assert_eq!(site.group.freshness(), Freshness::Empty);
+        sites.push(site);
+    }
+    sites[0].group.initialize(members(1..=3)).await.unwrap();
+    let leader = leader_of(&sites).await;
+    let are_current = || sites.iter().all(|site| site.group.freshness() == Freshness::Current);
+    write(&sites[leader], "key", "before").await;
+    all_equal(&sites).await;
+    eventually("all replicas are current", are_current).await;
+
+    let slow = (leader + 1) % 3;
+    are_slow[slow].store(true, Ordering::SeqCst);
+    write(&sites[leader], "key", "after").await;
+    eventually("the follower is behind", || sites[slow].group.freshness() == Freshness::Behind).await;
+    assert_eq!(sites[slow].value("key").unwrap(), "before");
+    are_slow[slow].store(false, Ordering::SeqCst);
+    eventually("the follower has caught up", are_current).await;
+    assert_eq!(sites[slow].value("key").unwrap(), "after");
+}
+
 /// Raft does not purge entries that are being sent, and a slow follower is always being sent some.
 #[tokio::test]
 async fn a_slow_follower_does_not_prevent_purging() {
@@ -175,6 +217,7 @@ async fn a_slow_follower_does_not_prevent_purging() {
             inner: site.group.endpoint(),
             is_slow: Arc::clone(is_slow),
             heartbeat_delay: Duration::ZERO,
+            loses_appends: false,
         };
         site.node.add_replica(GROUP.0, site.number, Arc::new(slow));
     }

@@ -13,6 +13,7 @@ use super::catching_up::DelayedEndpoint;
 use super::replica_node::{GROUP, ReplicaNode, TIMING, all_equal, leader_of, members, put, write};
 use super::splitting::TestCluster;
 use super::{DEADLINE, eventually};
+use crate::raft::Freshness;
 use crate::raft::network::liveness::ping_peers;
 use crate::raft::network::tests::node::TestAddressBook;
 use crate::raft::network::vote_guard::VoteGuard;
@@ -308,7 +309,9 @@ async fn a_leader_wakes_up_for_a_follower_that_fails_on_a_node_that_responds() {
     three.sites[(leader + 1) % 3].group.stop().await;
     three.wait_until("the leader wakes up", |sites| awake(&sites[leader])).await;
     three.sites[(leader + 2) % 3].group.stop().await;
-    three.wait_until("it has no quorum", |sites| !sites[leader].group.is_connected()).await;
+    three
+        .wait_until("it has no quorum", |sites| sites[leader].group.freshness() == Freshness::Unconfirmed)
+        .await;
 }
 
 /// It may have been sent before late votes have elected the leader.
@@ -329,10 +332,9 @@ async fn a_late_pre_vote_of_the_leader_causes_no_election() {
 async fn a_restarted_follower_catches_up_with_a_hibernating_leader() {
     let (mut three, leader) = ThreeReplicas::hibernating().await;
     let term = three.sites[leader].group.leading_term();
-    let follower = &mut three.sites[(leader + 1) % 3];
-    follower.crash(|| (), VoteGuard::none()).await;
-    let caught_up = tokio::time::timeout(2 * TIMING.node_timeout(), follower.group.wait_until_caught_up());
-    assert!(caught_up.await.unwrap());
+    let follower = (leader + 1) % 3;
+    three.sites[follower].crash(|| (), VoteGuard::none()).await;
+    three.wait_until("it is current", |sites| sites[follower].group.freshness() == Freshness::Current).await;
     three.await_hibernation().await;
     assert_eq!(three.sites[leader].group.leading_term(), term);
 }

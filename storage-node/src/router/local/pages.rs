@@ -43,6 +43,9 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     let buckets = requested_buckets(scope.buckets, &owned).ok_or(LocalError::WrongEpoch)?;
     let wanted = Descriptor { buckets, ..owned };
     let held = read_snapshots::is_held_already(scope.snapshot.as_ref());
+    if scope.stale && !held {
+        super::check_readable(group).map_err(LocalError::of_read)?;
+    }
     let clocks = barrier(group, scope.stale || held, deadline).await?;
     let reader = Arc::clone(group);
     let snapshots = Arc::clone(&router.read_snapshots);

@@ -140,6 +140,7 @@ async fn read_in_tier(
     if !kind.is_stale() {
         return group.read(read).await;
     }
+    super::check_readable(group)?;
     let clock_ms = group.applied().progress().clock_ms;
     match read(group.engine(), clock_ms, clock_ms)? {
         ReadOutcome::Read(outcome) => Ok(outcome),

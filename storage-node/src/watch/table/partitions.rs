@@ -10,10 +10,10 @@ use proto::v1::Failure;
 use state_machine::partition::history::configured_retention;
 use state_machine::watch::resume_token;
 
-use super::{PartitionState, PendingItems, RETRY_DELAY, Source, Watch, restart_needed};
+use super::{PartitionState, PendingItems, RETRY_DELAY, Source, Watch, has_partial_items, restart_needed};
 use crate::memory::UserId;
-use crate::raft::Group;
 use crate::raft::health::Health;
+use crate::raft::{Freshness, Group};
 use crate::seams::clock;
 use crate::watch::Subject;
 use crate::watch::partition_watch::{PartitionWatch, WatchedPartition};
@@ -47,7 +47,8 @@ impl Watch {
             .collect();
         let replica = self.router.groups().get(partition).filter(|group| {
             let is_healthy = group.applied().health().get() == Health::Healthy;
-            is_voter && !group.applied().feed().is_closed() && (is_healthy || others.is_empty())
+            let is_usable = is_healthy && group.freshness().is_readable();
+            is_voter && !group.applied().feed().is_closed() && (is_usable || others.is_empty())
         });
         let owns = |group: &Arc<Group>| {
             group.applied().descriptor().is_some_and(|owned| owned.covers(watched.buckets))
@@ -201,16 +202,30 @@ impl Watch {
         self.make_ready(delayed);
     }
 
+    /// Lets other replicas continue for those of this node that are far behind.
+    fn detach_lagging(&mut self) {
+        for (partition, state) in &mut self.partitions {
+            if let Source::Local(local) = &state.source
+                && !local.group().freshness().is_readable()
+                && !has_partial_items(&self.pending_items, *partition)
+            {
+                state.source = Source::Detached(local.positions().to_vec());
+                self.delayed.insert(*partition);
+            }
+        }
+    }
+
     /// Detects replicas without contact to their leader: they send no events and do not know that
     /// they miss any. After two progress messages with the same such partition the watch ends, so
     /// that the client tries another node.
     pub(super) fn check_contact(&mut self) -> Result<(), Failure> {
+        self.detach_lagging();
         let without_contact: BTreeSet<PartitionId> = self
             .partitions
             .iter()
             .filter(|(partition, _)| !self.awaits_turn_for_items(**partition))
             .filter(|(_, state)| match &state.source {
-                Source::Local(local) => !local.group().is_connected(),
+                Source::Local(local) => local.group().freshness() != Freshness::Current,
                 // A new stream may need longer than a short interval for its first response.
                 Source::Remote(remote) => {
                     self.progress_interval > remote::PROGRESS_INTERVAL && !remote.is_connected()

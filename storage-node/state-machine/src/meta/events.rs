@@ -403,6 +403,7 @@ fn kind_of(problem: problem::Kind) -> Option<Kind> {
         }
         Cause::NoMetadataLeader | Cause::NoLeader => Some(Kind::Election),
         Cause::DiskNearlyFull
+        | Cause::NoSpaceToCatchUp
         | Cause::DiskStalled
         | Cause::DamagedData
         | Cause::DataRepaired

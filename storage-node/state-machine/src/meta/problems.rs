@@ -361,6 +361,9 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
         }
         let Some(last) = reports.last_report(node.id) else { continue };
         load_symptoms(last.report.load.unwrap_or_default()).for_each(|(kind, age_ms)| add(kind, age_ms));
+        if !last.report.partitions_without_space.is_empty() {
+            add(Kind::NoSpaceToCatchUp, 0);
+        }
         if has_skew(last) {
             add(Kind::ClockSkew, 0);
         }

@@ -115,11 +115,13 @@ impl Reports {
     pub fn record(&mut self, node: NodeId, mut report: ReportRequest, now_ms: u64) {
         self.expected.remove(&node);
         self.record_damage(node, report.damage.take());
-        // The leader of an idle group does not notice that a follower has stopped for its repair.
+        // The leader of an idle group does not notice that a follower has stopped for its repair. And no leader
+        // knows how much of its log a follower has applied.
         let damaged = self.damage.values().flat_map(|damage| &damage.replicas);
-        let damaged: BTreeSet<u64> = damaged.map(|damaged| damaged.replica).collect();
+        let behind = self.nodes.values().flat_map(|last| &last.report.replicas_behind).copied();
+        let unhealthy: BTreeSet<u64> = damaged.map(|damaged| damaged.replica).chain(behind).collect();
         let followers = report.groups.iter_mut().flat_map(|group| &mut group.followers);
-        for follower in followers.filter(|follower| damaged.contains(&follower.replica)) {
+        for follower in followers.filter(|follower| unhealthy.contains(&follower.replica)) {
             follower.matched_index = 0;
         }
         if let Some(sample) = report.sample.take() {

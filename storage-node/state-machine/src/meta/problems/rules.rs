@@ -20,7 +20,7 @@ pub struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/operating/observability.md` has the same table.
-pub const RULES: [Rule; 30] = [
+pub const RULES: [Rule; 31] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
@@ -92,6 +92,13 @@ pub const RULES: [Rule; 30] = [
         advice: "The node repairs it from other replicas. If this lasts, see its log.",
     },
     Rule {
+        kind: Kind::NoSpaceToCatchUp,
+        severities: &[(10 * SECOND, Severity::Info), (MINUTE, Severity::Warning)],
+        one: "a replica on NAME cannot catch up, because the disk has no space for a snapshot",
+        several: "nodes have replicas that cannot catch up, because their disks have no space",
+        advice: "Enlarge the disk, or free space on it.",
+    },
+    Rule {
         kind: Kind::NodeUnreachable,
         severities: &[(3 * SECOND, Severity::Info), (MINUTE, Severity::Warning)],
         one: "NAME is unreachable",
@@ -124,7 +131,7 @@ pub const RULES: [Rule; 30] = [
         severities: &[(10 * SECOND, Severity::Info), (MINUTE, Severity::Warning)],
         one: "partition NAME has too few healthy replicas",
         several: "partitions have too few healthy replicas",
-        advice: "Bring back unreachable nodes. Writes need a majority of the replicas.",
+        advice: "See the other problems. Without any, the replicas are catching up.",
     },
     Rule {
         kind: Kind::MissingMetaVoters,

@@ -40,6 +40,28 @@ fn a_healthy_cluster_has_no_problems() {
 }
 
 #[test]
+fn a_replica_that_is_behind_is_not_healthy_and_its_node_asks_for_space() {
+    let mut state = cluster(3);
+    must(&mut state, table("orders", &[&[1, 2, 3]]));
+    let leader = ReportRequest { groups: vec![led(&state, 1)], ..ReportRequest::default() };
+    let replicas_behind = vec![leader.groups[0].followers[0].replica];
+    let behind =
+        ReportRequest { replicas_behind, partitions_without_space: vec![1], ..ReportRequest::default() };
+    let kinds_with = |follower: ReportRequest| {
+        let mut reports = Reports::starting_at(0);
+        reports.record(node(3), ReportRequest::default(), 10_000);
+        reports.record(node(2), follower, 10_000);
+        reports.record(node(1), leader.clone(), 10_000);
+        let symptoms = find(&state, &observed(&reports, 10_000)).into_iter();
+        let symptoms = symptoms.filter(|symptom| symptom.subject != Subject::MetaGroup);
+        let problems = list(symptoms.map(|symptom| Symptom { age_ms: MINUTE, ..symptom }).collect());
+        problems.iter().map(Problem::kind).collect::<Vec<_>>()
+    };
+    assert!(kinds_with(ReportRequest::default()).is_empty());
+    assert_eq!(kinds_with(behind), [Kind::NoSpaceToCatchUp, Kind::UnderReplicated]);
+}
+
+#[test]
 fn every_kind_of_symptom_is_found() {
     let mut state = cluster(3);
     must(&mut state, table("orders", &[&[1, 2, 3], &[2, 3, 1]]));
