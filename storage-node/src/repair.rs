@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   scrub ─▶ a damaged file, or a replica that differs ─▶ replicas: a new copy ─▶ quarantine: the old data
+//!   no room for a snapshot ─▶ replicas: the old state is deleted first
 //!   a damaged log ─▶ replacement: the node continues with a new id
 //!   a lost majority ─▶ partition_recovery, meta_recovery: one replica continues
 //! ```

@@ -16,6 +16,7 @@ use state_machine::meta::MetaState;
 use state_machine::partition::expiry;
 use state_machine::partition::layout::SHARED_BUCKET;
 use storage_node::raft::Group;
+use storage_node::raft::groups::StopCause;
 use storage_node::raft::health::Health;
 use storage_node::raft::raft_state_machine::applied_in;
 use storage_node::raft::type_config::position_of;
@@ -105,7 +106,8 @@ impl Checks {
                     .filter(|committed| committed.term == last.term && committed.index <= last.index);
                 *promised = (term, promised.1.max(held.unwrap_or_default().index));
             }
-            let is_repairing = !damaged.is_empty() || groups.iter().any(|group| !is_healthy(group));
+            let is_repairing = damaged.iter().any(|stopped| stopped.cause == StopCause::Damage)
+                || groups.iter().any(|group| !is_healthy(group));
             ensure!(
                 site.may_have_damage.get() || !is_repairing,
                 "{} repairs data that was never damaged",

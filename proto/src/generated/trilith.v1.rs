@@ -10921,7 +10921,7 @@ pub struct SnapshotHead {
     /// The node of the sender. Snapshots of removed nodes are rejected.
     #[prost(bytes = "bytes", tag = "7")]
     pub from_node: ::prost::bytes::Bytes,
-    /// Only in a fetched snapshot: the partition's descriptor in it, and its approximate size.
+    /// The partition's descriptor in the snapshot, and its approximate size.
     #[prost(message, optional, tag = "8")]
     pub descriptor: ::core::option::Option<Descriptor>,
     #[prost(uint64, tag = "9")]

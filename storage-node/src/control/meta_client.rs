@@ -314,6 +314,7 @@ pub(super) mod tests {
     use super::*;
     use crate::control::meta_leader::MetaLeader;
     use crate::control::meta_leader::is_not_leader;
+    use crate::raft::groups::StopCause;
     use crate::raft::tests::host::Host;
     use crate::raft::tests::replica_node::members;
     use crate::raft::tests::{DEADLINE, eventually};
@@ -380,7 +381,8 @@ pub(super) mod tests {
         let old = replica().applied().meta();
         eventually("it is the leader", || client.is_leader_with(&old)).await;
 
-        let ownership = groups.stop_damaged(&[PartitionId::META].into(), &[]).await.unwrap();
+        let ownership =
+            groups.stop_damaged(&[PartitionId::META].into(), &[], StopCause::Damage).await.unwrap();
         groups.erase_stopped(&[]).await.unwrap();
         drop(ownership);
         let damaged = groups.damaged()[0];

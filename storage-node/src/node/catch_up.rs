@@ -12,6 +12,7 @@ use placement::{Partition, Revision, Role};
 use state_machine::meta::MapCache;
 
 use super::Member;
+use crate::raft::groups::StopCause;
 use crate::raft::{Freshness, Group};
 use crate::seams::clock;
 
@@ -56,8 +57,10 @@ impl Member {
         if let Some(group) = self.groups.get(partition.id) {
             return Some(group.freshness());
         }
-        // A replica that is not created yet waits for the buckets of one that is behind.
-        let is_damaged = self.groups.damaged().iter().any(|damaged| damaged.group == partition.id);
+        // The replica has given up its old state, or waits for the buckets of one that is behind.
+        let mut stopped = self.groups.damaged().into_iter();
+        let is_damaged =
+            stopped.any(|stopped| stopped.group == partition.id && stopped.cause == StopCause::Damage);
         (!is_damaged).then_some(Freshness::Behind)
     }
 }

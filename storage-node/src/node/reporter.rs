@@ -20,9 +20,10 @@ use crate::control::node_settings::SharedSettings;
 use crate::observability::metrics::Metrics;
 use crate::observability::metrics::process::{self, ProcessorMeter};
 use crate::observability::recent::RecentOperations;
+use crate::raft::groups::StopCause;
 use crate::raft::log::Log;
 use crate::raft::network::rpc;
-use crate::raft::{Freshness, Groups};
+use crate::raft::{Freshness, Group, Groups};
 use crate::router::Router;
 use crate::seams::clock;
 use crate::security::access::AccessControl;
@@ -174,7 +175,7 @@ impl Reporter {
         let mode = self.access.policy().mode.to_string();
         let security = SecurityReport { mode, insecure_connections, insecure_clients, ..self.tls.report() };
         let broken_links = self.groups.peers().reachability().broken_links();
-        let behind = groups.iter().filter(|group| group.freshness() == Freshness::Behind);
+        let without_space = self.groups.peers().snapshots_without_space().into_keys();
         ReportRequest {
             cluster: self.cluster.to_bytes().to_vec().into(),
             node: self.node.to_bytes().to_vec().into(),
@@ -191,17 +192,27 @@ impl Reporter {
             restores: self.restorer.reports(),
             operations,
             broken_links: broken_links.into_iter().map(proto::convert::node_bytes).collect(),
-            replicas_behind: behind.map(|group| group.replica.0).collect(),
-            partitions_without_space: Vec::new(),
+            replicas_behind: self.replicas_behind(&groups),
+            partitions_without_space: without_space.map(|partition| partition.0).collect(),
             sample: Some(sample),
             quota_demand: self.router.admission().quotas.demand(&self.router.map(), clock::now()),
         }
     }
 
+    fn replicas_behind(&self, running: &[Arc<Group>]) -> Vec<u64> {
+        let running = running.iter().filter(|group| group.freshness() == Freshness::Behind);
+        let stopped = self.groups.damaged().into_iter().filter(|stopped| stopped.cause == StopCause::NoSpace);
+        let behind: Vec<u64> =
+            running.map(|group| group.replica.0).chain(stopped.map(|stopped| stopped.replica.0)).collect();
+        self.metrics.replicas_behind.set(behind.len() as u64);
+        behind
+    }
+
     fn damage_report(&self, running: &[GroupReport]) -> Option<DamageReport> {
         let running =
             running.iter().filter(|group| group.is_damaged).map(|group| (group.partition, group.replica));
-        let stopped = self.groups.damaged().into_iter().map(|damaged| (damaged.group.0, damaged.replica.0));
+        let stopped = self.groups.damaged().into_iter().filter(|stopped| stopped.cause == StopCause::Damage);
+        let stopped = stopped.map(|damaged| (damaged.group.0, damaged.replica.0));
         let replicas =
             running.chain(stopped).collect::<BTreeSet<_>>().into_iter().map(|(partition, replica)| {
                 DamagedReplica { partition, replica, lacks_source: self.damage.lacks_source(partition) }

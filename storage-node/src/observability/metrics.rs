@@ -70,6 +70,8 @@ pub struct Metrics {
     pub replicas_hibernating: Gauge,
     /// Replicas that wait for their repair.
     pub replicas_damaged: Gauge,
+    /// Replicas that are far behind their leaders.
+    pub replicas_behind: Gauge,
     /// Replicas whose damaged state was replaced.
     pub replicas_repaired: Counter,
     /// The size of the data directory.
@@ -148,6 +150,10 @@ impl Metrics {
             replicas_damaged: gauge(
                 "trilith_replicas_damaged",
                 "Replicas on this node that wait for their repair.",
+            ),
+            replicas_behind: gauge(
+                "trilith_replicas_behind",
+                "Replicas on this node that are far behind their leaders.",
             ),
             replicas_repaired: counter(
                 "trilith_replicas_repaired_total",

@@ -397,9 +397,10 @@ impl Group {
         simulation::check(|| self.assert_is_on_disk(&flushed));
         let entry = flushed.meta.last_log_id.map_or(0, |id| id.index());
         let snapshot_bytes = self.engine.approximate_bytes(&self.applied.ranges());
-        let is_being_sent = self.peers.snapshot_transfers().has_recent(self.group.0);
-        let bounds =
-            RetentionLimits { snapshot_bytes, spare_bytes: if is_being_sent { u64::MAX } else { spare } };
+        let mut bounds = RetentionLimits { snapshot_bytes, spare_bytes: spare };
+        if self.peers.snapshot_transfers().has_recent(self.group.0) {
+            bounds = bounds.during_transfer(self.peers.disk().spare_bytes());
+        }
         let purge_index =
             self.retention.lock().record_flush(entry, self.applied.bytes(), bounds, self.first_missing());
         *self.flushed.lock() = Some(flushed);

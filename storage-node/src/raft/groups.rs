@@ -8,7 +8,8 @@
 //! [`split`] creates the replicas of partitions that are split off. [`merge`] keeps the replicas of
 //! absorbed partitions while they are needed. [`restore`] protects the data of partitions that are
 //! restored from a backup, until they have a replica. [`damaged`] stops replicas and deletes their
-//! damaged state, and [`copies`] gives them a new one.
+//! damaged state, and [`copies`] gives them a new one. [`outdated`] takes it from the leader, for a
+//! replica that has deleted its state to make room.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -17,17 +18,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use placement::{NodeId, Partition, PartitionId, ReplicaId, Revision};
-use proto::v1::SnapshotProgress;
+use proto::v1::{SnapshotHead, SnapshotProgress};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::copies::{RepairError, StateCopy};
 use self::damaged::StoppedReplica;
-pub use self::damaged::{DamagedReplica, mark_all_damaged};
+pub use self::damaged::{DamagedReplica, StopCause, mark_all_damaged};
 use self::split::InitialState;
 pub use self::split::{SplitChildren, descriptor_in};
 use state_machine::engine::{StateEngine, StateError};
@@ -39,6 +41,7 @@ use state_machine::partition::ItemLayout;
 use super::group::{Group, StartError, Timing};
 use super::network::endpoint::{Endpoint, Replicas};
 use super::network::peers::Peers;
+use super::network::snapshot_files::ReceivedFiles;
 use super::raft_state_machine;
 use super::timers::ticker::Ticker;
 use crate::admission::EntryLimits;
@@ -57,6 +60,7 @@ mod destruction;
 mod handover;
 mod initialization;
 mod merge;
+mod outdated;
 mod recovery;
 mod restore;
 mod split;
@@ -128,7 +132,7 @@ pub struct Groups {
     uninitialized: Mutex<HashMap<PartitionId, Instant>>,
     /// Receives partitions that are split off, once their state is written.
     split_children: Arc<SplitChildren>,
-    /// The timers, and the creation of replicas that are split off.
+    /// The timers, the creation of replicas that are split off, and the start of outdated ones.
     tasks: Mutex<JoinSet<()>>,
     /// Partitions with data of a backup that have no replica on this node yet.
     restores: Mutex<HashMap<PartitionId, Descriptor>>,
@@ -185,7 +189,7 @@ impl Groups {
         let orphans = groups.find_children_without_replica()?;
         groups.find_restores()?;
         groups.complete_deletions().await?;
-        for record in others.into_iter().filter(|record| record.state == ReplicaState::Damaged) {
+        for record in others.into_iter().filter(|record| record.state.needs_copy()) {
             groups.erase_remains(&record).await?;
             groups.add_stopped(record);
         }
@@ -390,6 +394,18 @@ impl Replicas for Groups {
         let running = self.running.read();
         let group = running.get(&PartitionId(group))?;
         (group.replica.0 == replica).then(|| group.endpoint())
+    }
+
+    fn record_offer(&self, group: u64, replica: u64) -> bool {
+        self.record_snapshot_offer(PartitionId(group), ReplicaId(replica))
+    }
+
+    fn start_from(
+        self: Arc<Self>,
+        head: SnapshotHead,
+        files: ReceivedFiles,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async move { self.start_outdated(&head, files).await.map_err(|error| error.to_string()) })
     }
 }
 

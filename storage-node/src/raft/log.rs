@@ -234,7 +234,7 @@ impl Log {
     pub async fn finish_destroy(&self, replica: ReplicaId) -> Result<(), LogError> {
         self.change_record(replica, |old| match old {
             None => Err(LogError::UnknownReplica { replica }),
-            Some(ReplicaRecord { state: ReplicaState::Alive | ReplicaState::Damaged, .. }) => {
+            Some(record) if record.state != ReplicaState::Destroying => {
                 Err(LogError::WrongState { replica, state: "alive: mark it as being destroyed first" })
             }
             Some(_) => Ok(None),

@@ -526,6 +526,10 @@ impl SnapshotSource for PinnedGroup {
         owned.map_or(0, |owned| self.pinned.approximate_bytes(&ranges_of(self.group, owned.as_ref())))
     }
 
+    fn descriptor(&self) -> Option<Descriptor> {
+        self.owned().ok().flatten()
+    }
+
     fn files(&self, folder: &Path) -> io::Result<SnapshotFileIterator> {
         let owned = self.owned()?;
         if owned.is_some_and(|owned| owned.frozen_for.is_some()) {

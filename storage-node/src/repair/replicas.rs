@@ -9,6 +9,8 @@
 //! A file that cannot be removed from an open database takes a restart, which sets the whole state aside.
 //! Without any healthy replica, nothing is deleted: the replicas serve what they can read, and compactions
 //! stay off. `docs/internals/decisions/0049-repair-damaged-state-from-other-replicas.md` has the reasons.
+//!
+//! A replica whose snapshot does not fit beside its old state takes the same steps: see [`space`].
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
@@ -30,7 +32,7 @@ use crate::backup::Saver;
 use crate::control::identity::DataFolder;
 use crate::control::meta_client::MetaClient;
 use crate::observability::metrics::Metrics;
-use crate::raft::groups::GroupsError;
+use crate::raft::groups::{GroupsError, StopCause};
 use crate::raft::health::Health;
 use crate::raft::{Group, Groups};
 use crate::router::Router;
@@ -41,6 +43,7 @@ use crate::storage::{StateFile, StateFiles};
 
 mod decision;
 mod fetch;
+mod space;
 
 /// How often the replicas are checked: without known damage, and with it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,7 +130,7 @@ impl Repair {
                 self.step(&mut incident).await;
             }
         };
-        tokio::join!(remove, self.fetch_copies());
+        tokio::join!(remove, self.fetch_copies(), self.reclaim_space());
     }
 
     async fn step(&self, incident: &mut Incident) {
@@ -160,7 +163,7 @@ impl Repair {
             if std::mem::take(incident).began.is_some() {
                 self.on_files(|files| files.set_compactions(true)).await?;
             }
-            return Ok(());
+            return self.make_room().await;
         }
         let began = *incident.began.get_or_insert_with(clock::now);
         // A follower that hibernates would not notice that its leader stops.
@@ -194,6 +197,7 @@ impl Repair {
             has_stopped_replica: has_stopped,
             has_waited: began.elapsed() >= MAJORITY_TIMEOUT,
             can_copy_locally: None,
+            shortage: None,
         };
         if decide(&observed) == Decision::TestLocalCopy {
             observed.can_copy_locally = Some(self.can_copy_locally(&suspects, incident).await);
@@ -351,7 +355,7 @@ impl Repair {
         let groups = &self.groups;
         let damage = &self.damage;
         let ranges: Vec<KeyRange> = files.iter().map(|file| file.keys.clone()).collect();
-        let Some(_ownership) = groups.stop_damaged(damaged, &ranges).await? else {
+        let Some(_ownership) = groups.stop_damaged(damaged, &ranges, StopCause::Damage).await? else {
             damage.record_unusable_state("a damaged file has keys of a partition without a replica");
             return Ok(());
         };

@@ -53,6 +53,8 @@ pub enum Rule {
     CopiesAreFromHealthyReplicas,
     /// A replica that is empty or far behind serves no stale reads and no watches.
     LaggingReplicasServeNoReads,
+    /// A replica deletes its old state if its snapshot does not fit beside it.
+    OldStatesMakeRoom,
     /// The digests that a scrub compares are of the same entry.
     DigestsAreOfOneEntry,
     /// The effects of writes are applied only to the state that the leader has read.

@@ -131,7 +131,13 @@ impl DiskMonitor {
 
     /// Whether a new replica of this size leaves enough space for the node's own log.
     pub fn has_room_for_replica(&self, bytes: u64) -> bool {
-        self.free_bytes().saturating_sub(bytes) >= reserved_bytes(self.total_bytes()) / 2
+        self.has_room_after_deletion(bytes, 0)
+    }
+
+    /// The same, once this much other data is deleted.
+    pub fn has_room_after_deletion(&self, bytes: u64, deleted_bytes: u64) -> bool {
+        let free = self.free_bytes().saturating_add(deleted_bytes);
+        free.saturating_sub(bytes) >= reserved_bytes(self.total_bytes()) / 2
     }
 
     /// Whether a restore may write more. It stops before the disk is nearly full, so that other tables

@@ -34,10 +34,15 @@ impl Group {
         let lag = if self.is_leader() { Lag::Short } else { self.timers.lag() };
         match (self.is_connected(), lag) {
             (true, Lag::Long) => Freshness::Behind,
-            _ if self.applied.progress().applied.is_none() => Freshness::Empty,
+            _ if !self.has_state() => Freshness::Empty,
             (true, Lag::Short) => Freshness::Current,
             (true, Lag::Unknown) | (false, _) => Freshness::Unconfirmed,
         }
+    }
+
+    /// Whether this replica has applied an entry or a snapshot.
+    pub fn has_state(&self) -> bool {
+        self.applied.progress().applied.is_some()
     }
 
     /// Whether this is a leader whose last heartbeats have reached a quorum, or a follower whose leader's node

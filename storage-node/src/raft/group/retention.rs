@@ -23,6 +23,9 @@ const MAX_SNAPSHOTS_BEHIND: u64 = 4;
 const ALWAYS_RETAINED_BYTES: u64 = 64 << 10;
 /// Retained entries use less than the free disk space divided by this.
 const SPARE_SPACE_DIVISOR: u64 = 4;
+/// While a follower receives a snapshot, they may use this many times the space that is still free. That is three
+/// quarters of what was free without them.
+const TRANSFER_SPARE_FACTOR: u64 = 3;
 
 /// The first entry that some follower is missing. Only a leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,9 +47,16 @@ pub struct RetentionLimits {
     /// The size of a snapshot of the partition.
     pub snapshot_bytes: u64,
     /// The space that may be written before the disk is nearly full, or this group's share of it.
-    /// Unlimited while a follower receives a snapshot, which is useless without the entries after
-    /// it.
     pub spare_bytes: u64,
+}
+
+impl RetentionLimits {
+    /// The limits while a follower receives a snapshot, which is useless without the entries after it. They may use
+    /// most of the spare space of the whole disk, but not all: the disk would then reject writes.
+    pub fn during_transfer(self, disk_spare_bytes: u64) -> Self {
+        let spare_bytes = disk_spare_bytes.saturating_mul(TRANSFER_SPARE_FACTOR * SPARE_SPACE_DIVISOR);
+        Self { spare_bytes: spare_bytes.max(self.spare_bytes), ..self }
+    }
 }
 
 /// The flush points that determine what is purged.
@@ -181,6 +191,23 @@ mod tests {
             );
             assert_eq!(flushed(40, 26 * MIN_RETAINED_BYTES, 0), Some(last), "the disk is nearly full");
         }
+    }
+
+    #[test]
+    fn the_entries_after_a_snapshot_use_most_of_the_free_disk_space_but_not_all() {
+        const FREE_ENTRIES: u64 = 100;
+        let mut retention = Retention::default();
+        let mut purged = 0;
+        let mut most = 0;
+        for entry in 1..=3 * FREE_ENTRIES {
+            most = most.max(entry - purged);
+            let spare_bytes = FREE_ENTRIES.saturating_sub(entry - purged) * MIN_RETAINED_BYTES;
+            let limits = RetentionLimits { snapshot_bytes: 1_000 * MIN_RETAINED_BYTES, spare_bytes };
+            let limits = limits.during_transfer(spare_bytes);
+            purged =
+                retention.record_flush(entry, entry * MIN_RETAINED_BYTES, limits, SLOW).unwrap_or(purged);
+        }
+        assert!((70..90).contains(&most), "{most} entries were retained");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Copies of a group's state, for a replica whose own state was deleted because of damage.
+//! Copies of a group's state, for a replica whose own state was deleted because of damage, or to make room.
 //!
 //! A copy comes from a healthy replica, or from a state that this node has set aside. It may be older than
 //! the deleted state, as after a crash, if all of this holds:
@@ -74,18 +74,21 @@ impl From<LogError> for RepairError {
     }
 }
 
-fn unfit(why: impl ToString) -> RepairError {
+pub(super) fn unfit(why: impl ToString) -> RepairError {
     RepairError::Unfit(why.to_string())
 }
 
 impl StateCopy {
     /// Receives the copy from another node.
     pub async fn receive(snapshot: IncomingSnapshot) -> Result<Self, RepairError> {
-        let applied = wire::decode_snapshot_meta(&snapshot.head.meta).map_err(unfit)?.last_log_id;
-        let owned = snapshot.head.descriptor.map(|owned| Descriptor::decode(&owned.encode_to_vec()));
-        let owned = owned.transpose().map_err(unfit)?;
-        let files = snapshot.receive().await.map_err(|status| unfit(status.message()))?;
-        Ok(Self { applied, owned, files: Some(files) })
+        let head = snapshot.head.clone();
+        Self::of(&head, snapshot.receive().await.map_err(|status| unfit(status.message()))?)
+    }
+
+    pub(super) fn of(head: &SnapshotHead, files: ReceivedFiles) -> Result<Self, RepairError> {
+        let applied = wire::decode_snapshot_meta(&head.meta).map_err(unfit)?.last_log_id;
+        let owned = head.descriptor.map(|owned| Descriptor::decode(&owned.encode_to_vec()));
+        Ok(Self { applied, owned: owned.transpose().map_err(unfit)?, files: Some(files) })
     }
 }
 
@@ -221,6 +224,16 @@ impl Groups {
         Ok(())
     }
 
+    /// Checks the first two conditions for a copy that was not requested.
+    pub(super) fn check_copy(&self, damaged: &DamagedReplica, copy: &StateCopy) -> Result<(), RepairError> {
+        let (own, purged) = self.last_known(damaged)?;
+        let epoch = |owned: Option<Descriptor>| owned.map(|owned| owned.epoch);
+        if copy.applied < purged || epoch(copy.owned) < epoch(own) {
+            return Err(unfit("the copy is older than the deleted state"));
+        }
+        Ok(())
+    }
+
     /// The descriptor in the record of a damaged replica, and the last entry that was purged from its log.
     fn last_known(
         &self,
@@ -280,6 +293,10 @@ impl PinnedCopy {
 impl SnapshotSource for PinnedCopy {
     fn approximate_bytes(&self) -> u64 {
         self.pinned.approximate_bytes(&self.ranges)
+    }
+
+    fn descriptor(&self) -> Option<Descriptor> {
+        self.owned
     }
 
     fn files(&self, folder: &Path) -> io::Result<SnapshotFileIterator> {

@@ -1,8 +1,8 @@
-//! Replicas whose state is damaged: they are stopped, and their state is deleted.
+//! Replicas whose state is damaged, or is in the way of a newer one: they are stopped, and their state is deleted.
 //!
 //! ```text
 //!   running ─ stop_damaged ─▶ stopped ─ erase_stopped ─▶ without state ─ copies::install ─▶ running
-//!                             record: Alive              record: Damaged
+//!                             record: Alive              record: Damaged or Outdated
 //! ```
 //!
 //! The log and the vote always stay. The record is marked before the state is deleted, so after a crash
@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use placement::{PartitionId, ReplicaId};
+use placement::{Bucket, BucketRange, PartitionId, ReplicaId};
 use state_machine::engine::{Changes, StateResult};
 use state_machine::group_state::{Bootstrap, ranges_of};
 use state_machine::keys::{self, KeyRange};
@@ -22,21 +22,32 @@ use state_machine::partition::{Descriptor, ItemLayout};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
-use super::split::{CreationGuard, descriptor_in, erase_buckets};
-use super::{Groups, GroupsError, RETRY_INTERVAL, ReplicaOrigin};
+use super::split::{CreationGuard, descriptor_in, erase_buckets, exclusive_ranges};
+use super::{Groups, GroupsError, RETRY_INTERVAL, ReplicaOrigin, first_descriptor};
 use crate::raft::group::Group;
 use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
 use crate::raft::log::error::LogError;
 use crate::seams::{clock, threads};
 
-/// A replica that does not run because of damage.
+/// Why a replica gives up its state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopCause {
+    Damage,
+    /// It needs a snapshot, and the disk has no room for both.
+    NoSpace,
+}
+
+/// A replica that does not run until it has a copy.
 #[derive(Debug, Clone)]
 pub(super) struct StoppedReplica {
     pub record: ReplicaRecord,
     /// What it owned when it was stopped. None if it has not run, and for the meta group.
     published: Option<Descriptor>,
     pub since: Instant,
+    pub cause: StopCause,
+    /// When its leader has last offered or sent a snapshot.
+    pub offered_at: Option<Instant>,
 }
 
 /// The same for other modules.
@@ -48,6 +59,7 @@ pub struct DamagedReplica {
     pub is_erased: bool,
     /// When it was stopped.
     pub since: Instant,
+    pub cause: StopCause,
 }
 
 /// Marks all replicas as damaged, before the whole state is set aside.
@@ -59,14 +71,15 @@ pub async fn mark_all_damaged(log: &Log) -> Result<(), LogError> {
 }
 
 impl Groups {
-    /// The replicas that do not run because of damage, ordered by group.
+    /// The replicas that do not run until they have a copy, ordered by group.
     pub fn damaged(&self) -> Vec<DamagedReplica> {
         let stopped = self.stopped.lock();
-        let damaged = stopped.values().map(|StoppedReplica { record, since, .. }| DamagedReplica {
+        let damaged = stopped.values().map(|StoppedReplica { record, since, cause, .. }| DamagedReplica {
             group: record.group,
             replica: record.replica,
-            is_erased: record.state == ReplicaState::Damaged,
+            is_erased: record.state.needs_copy(),
             since: *since,
+            cause: *cause,
         });
         damaged.collect()
     }
@@ -77,6 +90,7 @@ impl Groups {
         &self,
         damaged: &BTreeSet<PartitionId>,
         ranges: &[KeyRange],
+        cause: StopCause,
     ) -> Result<Option<OwnedRwLockWriteGuard<()>>, GroupsError> {
         let has_keys =
             |own: Vec<KeyRange>| own.iter().any(|own| ranges.iter().any(|range| range.overlaps(own)));
@@ -99,7 +113,7 @@ impl Groups {
             // A replica that installs a snapshot needs the lock before it can stop.
             drop(ownership);
             for group in running {
-                self.stop_for_repair(&group).await?;
+                self.stop_for_repair(&group, cause).await?;
             }
         }
     }
@@ -125,7 +139,11 @@ impl Groups {
             let first = owned.map(|owned| Descriptor { layout: ItemLayout::default(), ..owned });
             let bootstrap = first.map_or(Bootstrap::Meta, Bootstrap::Partition);
             let bootstrap = ReplicaOrigin { bootstrap, ..ReplicaOrigin::of(&stopped.record)? }.encode();
-            marked.push(ReplicaRecord { bootstrap, state: ReplicaState::Damaged, ..stopped.record });
+            let state = match stopped.cause {
+                StopCause::Damage => ReplicaState::Damaged,
+                StopCause::NoSpace => ReplicaState::Outdated,
+            };
+            marked.push(ReplicaRecord { bootstrap, state, ..stopped.record });
         }
         ranges.iter().for_each(|range| changes.delete_range(range.clone()));
         try_join_all(marked.iter().map(|record| self.parts.log.put_replica_record(record.clone()))).await?;
@@ -136,7 +154,7 @@ impl Groups {
         })
         .await?;
         for record in marked {
-            tracing::warn!(partition = %record.group, "the damaged state of a replica was deleted; its log stays");
+            tracing::warn!(partition = %record.group, state = ?record.state, "the state of a replica was deleted; its log stays");
             if let Some(stopped) = self.stopped.lock().get_mut(&record.group) {
                 stopped.record = record;
             }
@@ -145,8 +163,24 @@ impl Groups {
         Ok(())
     }
 
+    /// The keys that a replica without state could get, and that no other replica has. They are deleted, but may
+    /// still take space. After splits and merges, they can be anywhere in its table.
+    pub fn vacant_ranges(&self, partition: PartitionId, map: &MapCache) -> Vec<KeyRange> {
+        if partition == PartitionId::META {
+            return vec![keys::meta_records()];
+        }
+        let Some(listed) = first_descriptor(map, partition) else { return Vec::new() };
+        let with_state = self.matching(Group::has_state);
+        let owners: Vec<_> = with_state.iter().filter_map(|group| group.applied().descriptor()).collect();
+        let buckets = BucketRange { first: Bucket(0), last: Bucket(listed.bucket_count.get() - 1) };
+        exclusive_ranges(&Descriptor { buckets, ..listed }, &owners)
+    }
+
     pub(super) fn add_stopped(&self, record: ReplicaRecord) {
-        let stopped = StoppedReplica { record, published: None, since: clock::now() };
+        let cause =
+            if record.state == ReplicaState::Outdated { StopCause::NoSpace } else { StopCause::Damage };
+        let stopped =
+            StoppedReplica { record, published: None, since: clock::now(), cause, offered_at: None };
         self.stopped.lock().insert(stopped.record.group, stopped);
     }
 
@@ -175,7 +209,7 @@ impl Groups {
             is_done &= turn.is_some();
             let record = self.parts.log.replica_record(replica)?;
             let is_unlisted = map.revision() > ReplicaOrigin::of(&record)?.revision;
-            if turn.is_some() && is_unlisted && record.state == ReplicaState::Damaged {
+            if turn.is_some() && is_unlisted && record.state.needs_copy() {
                 let _ownership = self.ownership.read().await;
                 self.erase_remains(&record).await?;
                 self.parts.log.begin_destroy(replica).await?;
@@ -187,7 +221,7 @@ impl Groups {
         Ok(is_done)
     }
 
-    async fn stop_for_repair(&self, group: &Arc<Group>) -> Result<(), GroupsError> {
+    async fn stop_for_repair(&self, group: &Arc<Group>, cause: StopCause) -> Result<(), GroupsError> {
         // Until it is in the list of stopped replicas, it must not be created again.
         let Some(_turn) = CreationGuard::take(self, group.group) else {
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -199,8 +233,13 @@ impl Groups {
         group.stop().await;
         group.applied().ended().await;
         let record = self.parts.log.replica_record(group.replica)?;
-        let stopped =
-            StoppedReplica { record, published: group.applied().take_descriptor(), since: clock::now() };
+        let stopped = StoppedReplica {
+            record,
+            published: group.applied().take_descriptor(),
+            since: clock::now(),
+            cause,
+            offered_at: None,
+        };
         self.stopped.lock().insert(group.group, stopped);
         Ok(())
     }

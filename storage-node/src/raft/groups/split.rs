@@ -25,7 +25,7 @@ use proto::convert;
 use proto::v1::Origin;
 use state_machine::engine::{Changes, StateError, StateResult, StateView};
 use state_machine::group_state::Bootstrap;
-use state_machine::keys::{self, GroupRecord};
+use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::partition::Descriptor;
 use state_machine::partition::split::SplitChild;
 use tokio::sync::mpsc;
@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 
 use super::{Groups, GroupsError, RETRY_INTERVAL, ReplicaOrigin};
 use crate::raft::group::Group;
-use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
+use crate::raft::log::engine::ReplicaRecord;
 use crate::seams::{fatal, threads};
 
 /// How a new replica starts.
@@ -271,7 +271,7 @@ impl Groups {
     }
 
     /// The descriptors of all other partitions on this node, whether they are running or not. A replica whose
-    /// damaged state was deleted owns nothing.
+    /// state was deleted owns nothing.
     pub(super) fn owned_by_others(&self, group: PartitionId) -> Result<Vec<Descriptor>, GroupsError> {
         // A partition stays in this list until it has a record. While the list is locked, no
         // partition can be split off, so the descriptors below still contain its buckets.
@@ -280,7 +280,7 @@ impl Groups {
         owned.extend(self.restores.lock().iter().map(|(group, owned)| (*group, *owned)));
         owned.remove(&group);
         for record in self.parts.log.replica_records() {
-            if record.group == group || record.state == ReplicaState::Damaged {
+            if record.group == group || record.state.needs_copy() {
                 continue;
             }
             let Some(born) = ReplicaOrigin::of(&record)?.descriptor() else { continue };
@@ -314,23 +314,25 @@ pub fn descriptor_in(group: PartitionId, state: &dyn StateView) -> StateResult<O
 
 /// Erases the buckets that a partition owns and no other partition does.
 pub(super) fn erase_buckets(owned: &Descriptor, others: &[Descriptor], changes: &mut Changes) {
+    for range in exclusive_ranges(owned, others) {
+        changes.delete_range(range);
+    }
+}
+
+/// The keys of those buckets.
+pub(super) fn exclusive_ranges(owned: &Descriptor, others: &[Descriptor]) -> Vec<KeyRange> {
+    let mut runs = Vec::new();
     let mut free: Option<BucketRange> = None;
     for bucket in owned.buckets.iter() {
         let is_owned =
             others.iter().any(|other| other.table == owned.table && other.buckets.contains(bucket));
         match &mut free {
-            _ if is_owned => delete_data(changes, owned, free.take()),
+            _ if is_owned => runs.extend(free.take()),
             Some(range) => range.last = bucket,
             None => free = Some(BucketRange { first: bucket, last: bucket }),
         }
     }
-    delete_data(changes, owned, free);
-}
-
-fn delete_data(changes: &mut Changes, owned: &Descriptor, range: Option<BucketRange>) {
-    if let Some(range) = range {
-        changes.delete_range(keys::data_of(owned.table, range));
-    }
+    runs.into_iter().chain(free).map(|buckets| keys::data_of(owned.table, buckets)).collect()
 }
 
 /// The partitions that have records.

@@ -153,6 +153,15 @@ pub enum ReplicaState {
     /// It is a member, but its state was deleted because of damage. It keeps its log and its vote, and is
     /// not started until it has a copy of the state.
     Damaged,
+    /// The same, but the state was deleted to make room for a newer one.
+    Outdated,
     /// Its data is being deleted. After a restart, that continues.
     Destroying,
+}
+
+impl ReplicaState {
+    /// Whether the replica is a member that waits for a copy of the state.
+    pub fn needs_copy(self) -> bool {
+        matches!(self, Self::Damaged | Self::Outdated)
+    }
 }

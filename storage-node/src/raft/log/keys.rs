@@ -31,6 +31,7 @@ pub const CHECKPOINT_KEY: [u8; 2] = [0, 1];
 const ALIVE: u8 = 1;
 const DESTROYING: u8 = 2;
 const DAMAGED: u8 = 3;
+const OUTDATED: u8 = 4;
 
 /// The kinds of records of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -182,6 +183,7 @@ pub fn encode_replica_record(record: &ReplicaRecord) -> Bytes {
         ReplicaState::Alive => ALIVE,
         ReplicaState::Destroying => DESTROYING,
         ReplicaState::Damaged => DAMAGED,
+        ReplicaState::Outdated => OUTDATED,
     });
     out.put_u64(record.group.0);
     out.put_slice(&record.bootstrap);
@@ -193,6 +195,7 @@ pub fn decode_replica_record(replica: ReplicaId, mut bytes: &[u8]) -> Option<Rep
         ALIVE => ReplicaState::Alive,
         DESTROYING => ReplicaState::Destroying,
         DAMAGED => ReplicaState::Damaged,
+        OUTDATED => ReplicaState::Outdated,
         _ => return None,
     };
     let group = PartitionId(bytes.try_get_u64().ok()?);

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
+use proto::v1::SnapshotHead;
 
-use super::snapshot_files::SnapshotFiles;
+use super::snapshot_files::{ReceivedFiles, SnapshotFiles};
 use crate::raft::type_config::{SnapshotMeta, TypeConfig, Vote};
 
 /// The replicas of this node.
@@ -16,6 +18,21 @@ pub trait Replicas: Send + Sync + 'static {
     /// The endpoint of a local replica. None if this node does not have the replica; the message is
     /// then rejected.
     fn endpoint(&self, group: u64, replica: u64) -> Option<Arc<dyn Endpoint>>;
+
+    /// Records that a leader offers a snapshot. Returns whether the replica waits for one without running, because it
+    /// has given up its state.
+    fn record_offer(&self, _group: u64, _replica: u64) -> bool {
+        false
+    }
+
+    /// Starts such a replica from a snapshot.
+    fn start_from(
+        self: Arc<Self>,
+        _head: SnapshotHead,
+        _files: ReceivedFiles,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(std::future::ready(Err("no replica waits for a snapshot".to_owned())))
+    }
 }
 
 /// A local replica. If a method returns an error, the replica has stopped or failed.

@@ -91,11 +91,7 @@ impl Inbound {
         let identity = peers.shared.identity;
         let settings = peers.shared.settings;
         let disk = Arc::clone(peers.shared.scratch.disk());
-        let admission = SnapshotAdmission::new(
-            settings.max_concurrent_snapshots,
-            settings.snapshot_timeout,
-            Arc::clone(&disk),
-        );
+        let admission = Arc::clone(&peers.shared.snapshot_admission);
         let snapshots = SnapshotReceiver {
             identity,
             replicas: Arc::clone(&replicas),
@@ -201,10 +197,12 @@ impl Shared {
             self.snapshot_admission.cancel(route);
             return SnapshotOfferResponse::default();
         }
-        let admitted = match self.replicas.endpoint(route.group, route.to) {
-            Some(_) => self.snapshot_admission.reserve(route, offer.bytes).map_err(|none| none.to_string()),
-            None => Err(replica_not_found(route)),
-        };
+        let Route { group, to, .. } = route;
+        let admitted =
+            match self.replicas.endpoint(group, to).is_some() || self.replicas.record_offer(group, to) {
+                true => self.snapshot_admission.reserve(route, offer.bytes).map_err(|none| none.to_string()),
+                false => Err(replica_not_found(route)),
+            };
         SnapshotOfferResponse { rejection: admitted.err().unwrap_or_default() }
     }
 }

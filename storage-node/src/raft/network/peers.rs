@@ -1,6 +1,6 @@
 //! The connections to other nodes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,6 +21,7 @@ use super::reachability::Reachability;
 use super::removed_nodes::RemovedNodes;
 use super::rpc;
 use super::scratch::Scratch;
+use super::snapshot_admission::SnapshotAdmission;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::throttle::SnapshotThrottle;
 use crate::memory::Pools;
@@ -91,6 +92,7 @@ pub(super) struct Shared {
     pub removed_nodes: Arc<RemovedNodes>,
     pub outgoing_snapshots: Semaphore,
     pub snapshot_transfers: SnapshotTransfers,
+    pub snapshot_admission: Arc<SnapshotAdmission>,
     pub pools: Pools,
 }
 
@@ -122,6 +124,9 @@ impl Peers {
         pools: Pools,
     ) -> Arc<Self> {
         let outgoing_snapshots = Semaphore::new(settings.max_concurrent_snapshots);
+        let disk = Arc::clone(scratch.disk());
+        let snapshot_admission =
+            SnapshotAdmission::new(settings.max_concurrent_snapshots, settings.snapshot_timeout, disk);
         let liveness = Arc::default();
         let shared = Shared {
             identity,
@@ -136,6 +141,7 @@ impl Peers {
             removed_nodes: Arc::default(),
             outgoing_snapshots,
             snapshot_transfers: SnapshotTransfers::default(),
+            snapshot_admission,
             pools,
         };
         Arc::new(Self { shared: Arc::new(shared), by_node: Mutex::default() })
@@ -144,6 +150,15 @@ impl Peers {
     /// The disk on which snapshots are written before they are sent.
     pub fn disk(&self) -> &DiskMonitor {
         self.shared.scratch.disk()
+    }
+
+    /// The partitions whose snapshots do not fit on that disk, with their sizes.
+    pub fn snapshots_without_space(&self) -> BTreeMap<PartitionId, u64> {
+        self.shared.snapshot_admission.shortages()
+    }
+
+    pub fn is_receiving_snapshot(&self, group: PartitionId) -> bool {
+        self.shared.snapshot_admission.is_receiving(group.0)
     }
 
     /// Creates the network of a local replica. `applied_up_to` returns the last entry that the

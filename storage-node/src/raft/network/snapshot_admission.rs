@@ -1,13 +1,15 @@
 //! Admission of snapshots to this node.
 //!
 //! The sender of a snapshot must read and write as much data as the partition has. So it first
-//! requests an admission, which is reserved while it creates the files.
+//! requests an admission, which is reserved while it creates the files. Rejections for lack of space
+//! are remembered, so that a repair can make room.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use placement::PartitionId;
 use tokio::time::Instant;
 
 use super::connection::Route;
@@ -37,6 +39,8 @@ pub struct SnapshotAdmission {
     reservation_timeout: Duration,
     disk: Arc<DiskMonitor>,
     reservations: Mutex<HashMap<Route, Reservation>>,
+    /// The size of the last snapshot of each partition that did not fit even alone, and when it was offered.
+    shortages: Mutex<BTreeMap<PartitionId, (u64, Instant)>>,
     /// When the last warning about missing disk space was logged.
     last_warning: Mutex<Option<Instant>>,
 }
@@ -62,6 +66,7 @@ impl SnapshotAdmission {
             reservation_timeout,
             disk,
             reservations: Mutex::default(),
+            shortages: Mutex::default(),
             last_warning: Mutex::default(),
         })
     }
@@ -75,12 +80,32 @@ impl SnapshotAdmission {
         let others: u64 = reservations.values().map(|reservation| reservation.bytes).sum();
         if !reservations.contains_key(&route) && !self.disk.has_room_for_replica(others.saturating_add(bytes))
         {
+            if reservations.is_empty() {
+                self.shortages.lock().insert(PartitionId(route.group), (bytes, clock::now()));
+            }
             self.warn_no_space(route, bytes);
             return Err(AdmissionError::NoSpace);
         }
+        // The disk is about to change. Snapshots that still do not fit afterwards are offered again.
+        self.shortages.lock().clear();
         reservations
             .insert(route, Reservation { bytes, expires_at: Some(clock::now() + self.reservation_timeout) });
         Ok(())
+    }
+
+    /// The partitions whose snapshots were recently rejected because they do not fit, with their sizes.
+    pub fn shortages(&self) -> BTreeMap<PartitionId, u64> {
+        let mut shortages = self.shortages.lock();
+        shortages.retain(|_, (_, offered_at)| offered_at.elapsed() < self.reservation_timeout);
+        shortages.iter().map(|(partition, (bytes, _))| (*partition, *bytes)).collect()
+    }
+
+    /// Whether a snapshot of the group is being received.
+    pub fn is_receiving(&self, group: u64) -> bool {
+        let reservations = self.reservations.lock();
+        reservations
+            .iter()
+            .any(|(route, reservation)| route.group == group && reservation.expires_at.is_none())
     }
 
     fn warn_no_space(&self, route: Route, bytes: u64) {
@@ -189,12 +214,14 @@ mod tests {
         let admission = new_admission();
         let free = admission.disk.free_bytes();
         assert_eq!(admission.reserve(route(1), free), Err(AdmissionError::NoSpace));
+        assert_eq!(admission.shortages(), [(PartitionId(1), free)].into());
         admission.reserve(route(1), free / 2).unwrap();
         assert_eq!(
             admission.reserve(route(2), free / 2),
             Err(AdmissionError::NoSpace),
             "the space of the first one is reserved"
         );
+        assert!(admission.shortages().is_empty(), "the second one fits after the first");
         admission.reserve(route(2), 0).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Snapshots that the receiver requests, because its state is damaged.
+//! Snapshots that the receiver requests, because it has deleted its state.
 //!
 //! Raft sends no snapshot to a replica whose log is complete. So that replica fetches one, from any
 //! healthy replica. The messages are those of other snapshots, and so are the limits.
@@ -15,6 +15,7 @@ use tonic::{Status, Streaming};
 
 use super::connection::Route;
 use super::peers::Peers;
+use super::snapshot_admission::AdmittedSnapshot;
 use super::snapshot_files::{ReceivedFiles, SnapshotFiles, SnapshotSource};
 use super::snapshot_receiver::FileReceiver;
 use super::snapshot_sender::{MAX_BUFFERED_PIECES, SendError, SnapshotSender};
@@ -32,6 +33,7 @@ pub struct IncomingSnapshot {
     pub head: SnapshotHead,
     receiver: FileReceiver,
     pieces: Streaming<SnapshotChunk>,
+    _admission: AdmittedSnapshot,
 }
 
 impl IncomingSnapshot {
@@ -42,7 +44,8 @@ impl IncomingSnapshot {
 }
 
 impl Peers {
-    /// Requests a snapshot from a node. `RESOURCE_EXHAUSTED` means that the node can send it later.
+    /// Requests a snapshot from a node. `RESOURCE_EXHAUSTED` means that the node can send it later, or that
+    /// this one has no room for it now.
     pub async fn fetch_snapshot(
         &self,
         node: NodeId,
@@ -61,7 +64,12 @@ impl Peers {
         let scratch = Arc::clone(&shared.scratch);
         let counters = Arc::clone(&shared.counters);
         let receiver = FileReceiver { settings: shared.settings, scratch, counters };
-        Ok(IncomingSnapshot { head: receiver.head(&mut pieces).await?, receiver, pieces })
+        let head = receiver.head(&mut pieces).await?;
+        let route = Route { group: head.group, from: head.from_replica, to: head.to_replica };
+        let admission = &shared.snapshot_admission;
+        let admitted = admission.reserve(route, head.bytes).and_then(|()| admission.begin(route));
+        let admitted = admitted.map_err(|error| Status::resource_exhausted(error.to_string()))?;
+        Ok(IncomingSnapshot { head, receiver, pieces, _admission: admitted })
     }
 
     /// Sends a snapshot to the node that has requested it.

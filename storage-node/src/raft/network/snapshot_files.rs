@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use state_machine::partition::Descriptor;
+
 use super::scratch::ScratchFolder;
 
 /// The snapshot data of a state machine.
@@ -24,6 +26,9 @@ pub type SnapshotFileIterator = Box<dyn Iterator<Item = io::Result<PathBuf>> + S
 pub trait SnapshotSource: Send + Sync {
     /// The approximate size of the files.
     fn approximate_bytes(&self) -> u64;
+
+    /// What the partition owns in this state. None for the meta group.
+    fn descriptor(&self) -> Option<Descriptor>;
 
     /// Writes the files into an empty folder, in the order in which they are sent. Each has at most
     /// 64 MiB.
@@ -50,6 +55,13 @@ impl ReceivedFiles {
 }
 
 impl SnapshotFiles {
+    pub(super) fn descriptor(&self) -> Option<Descriptor> {
+        match self {
+            Self::Lazy(source) => source.descriptor(),
+            Self::Received(_) => None,
+        }
+    }
+
     /// The approximate size of the files, including those that are not written yet.
     pub(super) fn approximate_bytes(&self) -> u64 {
         match self {

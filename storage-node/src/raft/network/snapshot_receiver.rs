@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use encryption::{Cipher, DataFile};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use placement::NodeId;
 use proto::v1::snapshot_chunk::Chunk;
 use proto::v1::{SnapshotChunk, SnapshotFile, SnapshotHead, SnapshotResponse};
@@ -15,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::connection::Route;
 use super::counters::Counters;
-use super::endpoint::Replicas;
+use super::endpoint::{Endpoint, Replicas};
 use super::inbound::{removed_node, wrong_cluster};
 use super::peers::{Identity, PeerSettings};
 use super::removed_nodes::RemovedNodes;
@@ -23,6 +24,7 @@ use super::scratch::{Scratch, ScratchFolder};
 use super::snapshot_admission::SnapshotAdmission;
 use super::snapshot_files::{ReceivedFiles, SnapshotFiles, is_file_name};
 use super::wire;
+use crate::raft::type_config::{LogId, Vote};
 use crate::seams::threads;
 
 /// The maximum number of files in a snapshot: 4 TiB at 64 MiB each.
@@ -55,7 +57,8 @@ impl SnapshotReceiver {
     ) -> Result<Response<SnapshotResponse>, Status> {
         let mut pieces = request.into_inner();
         let head = self.files.head(&mut pieces).await?;
-        let SnapshotHead { cluster, group, from_replica, to_replica, vote, meta, from_node, .. } = head;
+        let SnapshotHead { cluster, group, from_replica, to_replica, vote, meta, from_node, .. } =
+            head.clone();
         if cluster[..] != self.identity.cluster.to_bytes() {
             return Err(wrong_cluster(self.identity.cluster, &cluster));
         }
@@ -66,18 +69,26 @@ impl SnapshotReceiver {
         if vote.leader_id().voted_for != from_replica {
             return Err(Status::invalid_argument("the vote is not the vote of the sending replica"));
         }
-        let endpoint = self.replicas.endpoint(group, to_replica).ok_or_else(|| {
+        let not_here = || {
             Status::failed_precondition(format!("replica {to_replica} of group {group} is not on this node"))
-        })?;
+        };
+        let running = self.replicas.endpoint(group, to_replica);
+        if running.is_none() && !self.replicas.record_offer(group, to_replica) {
+            return Err(not_here());
+        }
         let permit = self.admission.begin(Route { group, from: from_replica, to: to_replica });
         let _permit = permit.map_err(|none| Status::resource_exhausted(none.to_string()))?;
         let files = self.files.receive(&mut pieces).await?;
         // The node may have been removed during the transfer.
         self.check_sender(&from_node)?;
-        let vote = endpoint
-            .install_snapshot(vote, meta, SnapshotFiles::Received(Arc::new(files)))
-            .await
-            .map_err(Status::internal)?;
+        let vote = if let Some(endpoint) = running {
+            endpoint.install_snapshot(vote, meta, SnapshotFiles::Received(Arc::new(files))).await
+        } else {
+            Arc::clone(&self.replicas).start_from(head, files).await.map_err(Status::internal)?;
+            let endpoint = self.replicas.endpoint(group, to_replica).ok_or_else(not_here)?;
+            acknowledge(&*endpoint, vote, meta.last_log_id).await
+        };
+        let vote = vote.map_err(Status::internal)?;
         Ok(Response::new(SnapshotResponse { vote: Some(wire::encode_vote(&vote)) }))
     }
 
@@ -85,6 +96,17 @@ impl SnapshotReceiver {
     fn check_sender(&self, node: &[u8]) -> Result<(), Status> {
         let removed = NodeId::from_bytes(node).filter(|node| self.removed_nodes.contains(*node));
         removed.map_or(Ok(()), |node| Err(Status::permission_denied(removed_node(node))))
+    }
+}
+
+/// Has Raft accept the sender as its leader, and confirm that its log reaches the snapshot. Returns its vote.
+async fn acknowledge(endpoint: &dyn Endpoint, vote: Vote, last: Option<LogId>) -> Result<Vote, String> {
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+    match endpoint.append(heartbeat).await? {
+        Ok(_) => Ok(vote),
+        Err(AppendError::HigherVote(higher)) => Ok(higher),
+        Err(AppendError::Conflict { .. }) => Err("the log does not continue the snapshot".to_owned()),
     }
 }
 

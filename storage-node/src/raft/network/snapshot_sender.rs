@@ -80,6 +80,7 @@ impl SnapshotSender {
     ) -> Result<Vote, SendError> {
         let shared = self.shared();
         let bytes = snapshot.approximate_bytes();
+        let descriptor = snapshot.descriptor().map(|owned| owned.to_message());
         // First, so that a peer that is down or accepts no snapshot does not use up the local
         // limit.
         self.offer(bytes).await?;
@@ -103,7 +104,8 @@ impl SnapshotSender {
             vote: Some(wire::encode_vote(&vote)),
             meta: wire::encode_snapshot_meta(meta),
             from_node: shared.identity.node.to_bytes().to_vec().into(),
-            ..SnapshotHead::default()
+            descriptor,
+            bytes,
         };
         let (pieces, receiver) = mpsc::channel(MAX_BUFFERED_PIECES);
         let mut client = rpc::client(channel);

@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 use super::host::{Host, entry};
 use super::replica_node::{dump, put};
 use super::{eventually, step_timeout};
+use crate::raft::groups::StopCause;
 use crate::raft::network::tests::node::{TestAddressBook, cluster, node_id};
 use crate::raft::{Group, GroupError, ReadOutcome};
 use crate::router::local::reads::while_owned;
@@ -518,7 +519,7 @@ async fn a_replica_that_is_rebuilt_from_its_log_begins_with_the_first_layout() {
     eventually("the follower has applied all entries", || host.applied(PARENT) == last).await;
 
     let groups = &host.groups;
-    let ownership = groups.stop_damaged(&[PARENT].into(), &[]).await.unwrap();
+    let ownership = groups.stop_damaged(&[PARENT].into(), &[], StopCause::Damage).await.unwrap();
     groups.erase_stopped(&[]).await.unwrap();
     drop(ownership);
     let damaged = groups.damaged()[0];

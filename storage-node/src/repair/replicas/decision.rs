@@ -6,6 +6,7 @@
 //! | A replica cannot run. | quarantine |
 //! | A file is damaged, and replicas with keys in it have sources. | quarantine |
 //! | A file is damaged, no source comes, and all keys of its replicas can be read. | quarantine |
+//! | A snapshot fits only without the old state, and the other replicas are a healthy majority. | discard |
 //! | anything else | keep |
 //!
 //! A quarantine keeps the deleted state on this disk, until all its replicas have a copy.
@@ -27,6 +28,16 @@ pub(super) struct Observation {
     pub has_waited: bool,
     /// Whether all replicas can be copied on this disk. None: it was not tested, which reads all their keys.
     pub can_copy_locally: Option<bool>,
+    /// Set if one of the replicas needs a snapshot that does not fit on the disk. The others would stop with it.
+    pub shortage: Option<Shortage>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shortage {
+    /// The snapshot fits without the state of the replicas.
+    OldState,
+    /// It does not fit even then.
+    OtherData,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -73,6 +84,16 @@ pub(super) enum Decision {
 }
 
 pub(super) fn decide(observed: &Observation) -> Decision {
+    match observed.shortage {
+        None => decide_on_damage(observed),
+        Some(Shortage::OldState) if observed.can_spare_all() => {
+            Decision::Discard(observed.partitions(|_| true))
+        }
+        Some(Shortage::OldState | Shortage::OtherData) => Decision::Keep,
+    }
+}
+
+fn decide_on_damage(observed: &Observation) -> Decision {
     let divergent =
         observed.partitions(|replica| replica.health == Health::Divergent && observed.has_source(replica));
     // Wrong data must never be copied back. A stopped replica would be deleted too, and needs its checkpoint.
@@ -108,6 +129,15 @@ pub(super) fn decide(observed: &Observation) -> Decision {
 impl Observation {
     fn partitions(&self, test: impl Fn(&ObservedReplica) -> bool) -> BTreeSet<PartitionId> {
         self.replicas.iter().filter(|replica| test(replica)).map(|replica| replica.partition).collect()
+    }
+
+    /// Whether no partition needs its replica, however long it has waited. Damage is repaired first: it stops the
+    /// compactions that free the space.
+    fn can_spare_all(&self) -> bool {
+        let is_spare = |replica: &ObservedReplica| {
+            replica.health == Health::Healthy && replica.others == OtherReplicas::Majority
+        };
+        self.files == DamagedFiles::None && !self.has_stopped_replica && self.replicas.iter().all(is_spare)
     }
 
     /// A partition that needs this replica for its majority is unavailable during the repair. So it waits first.

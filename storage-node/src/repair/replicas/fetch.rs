@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::{BUSY_INTERVAL, IDLE_INTERVAL, MAJORITY_TIMEOUT, Repair};
-use crate::raft::groups::{DamagedReplica, RepairError, StateCopy};
+use crate::raft::groups::{DamagedReplica, RepairError, StateCopy, StopCause};
 use crate::repair::quarantine::Quarantine;
 use crate::seams::{clock, runtime, threads};
 use crate::storage::disk::folder_size;
@@ -23,6 +23,8 @@ use crate::storage::disk::folder_size;
 const MAX_CONCURRENT_COPIES: usize = 2;
 /// Another replica is the better source, because this disk has damaged data before.
 const OTHER_REPLICA_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause after a copy did not fit. Each attempt makes its source write a file.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 /// After a copy from this node's own data, the next one waits for this many times its duration. The pause also
 /// doubles, because a replica may fail again and again with the same state.
 const LOCAL_RETRY_PAUSE_FACTOR: u32 = 20;
@@ -81,6 +83,9 @@ impl Repair {
     ) -> Result<bool, RepairError> {
         let groups = &self.groups;
         let damage = &self.damage;
+        if groups.expects_snapshot(damaged.group) {
+            return Ok(true);
+        }
         let map = self.router.map();
         let Some(others) = self.other_nodes(damaged.group, &map) else { return Ok(false) };
         // A failing disk only gets the replicas that a majority needs.
@@ -118,13 +123,21 @@ impl Repair {
         };
         groups.install(damaged, copy).await?;
         damage.set_has_source(damaged.group.0, true);
-        self.metrics.replicas_repaired.inc();
-        tracing::info!(partition = %damaged.group, after = ?damaged.since.elapsed(), "a damaged replica was repaired");
+        let after = damaged.since.elapsed();
+        match damaged.cause {
+            StopCause::Damage => {
+                self.metrics.replicas_repaired.inc();
+                tracing::info!(partition = %damaged.group, ?after, "a damaged replica was repaired");
+            }
+            StopCause::NoSpace => {
+                tracing::info!(partition = %damaged.group, ?after, "an outdated replica has a new state");
+            }
+        }
         Ok(true)
     }
 
     /// The other nodes that may have a replica. None: they are not known yet.
-    fn other_nodes(&self, group: PartitionId, map: &MapCache) -> Option<Vec<NodeId>> {
+    pub(super) fn other_nodes(&self, group: PartitionId, map: &MapCache) -> Option<Vec<NodeId>> {
         let nodes: BTreeSet<NodeId> = if map.revision() > Revision(0) {
             let listed = if group == PartitionId::META { map.meta() } else { map.partition(group)? };
             listed.replicas.iter().map(|replica| replica.node).collect()
@@ -155,7 +168,10 @@ impl Repair {
         let mut reasons = Vec::new();
         let mut is_busy = false;
         // The same source may fail again and again.
-        let first = runtime::random_u64() as usize % others.len().max(1);
+        let random = runtime::random_u64() as usize % others.len().max(1);
+        // Only the leader keeps the entries after its copy, which an outdated replica needs on a full disk.
+        let leader = self.router.leader_of(damaged.group).filter(|_| damaged.cause == StopCause::NoSpace);
+        let first = others.iter().position(|node| Some(*node) == leader).unwrap_or(random);
         for node in others.iter().cycle().skip(first).take(others.len()) {
             if !self.is_other_responsive_node(*node) {
                 reasons.push(format!("{}: it does not respond", map.name_of(*node)));
@@ -164,12 +180,16 @@ impl Repair {
             match self.router.peers().fetch_snapshot(*node, request.clone()).await {
                 Ok(snapshot) => {
                     self.damage.set_has_source(damaged.group.0, true);
-                    if !self.disk.has_room_for_replica(snapshot.head.bytes) {
-                        return Ok(FetchOutcome::Later);
-                    }
                     return StateCopy::receive(snapshot).await.map(FetchOutcome::Copy);
                 }
-                Err(status) if status.code() == Code::ResourceExhausted => is_busy = true,
+                Err(status) if status.code() == Code::ResourceExhausted => {
+                    self.damage.set_has_source(damaged.group.0, true);
+                    is_busy = true;
+                    if self.router.peers().snapshots_without_space().contains_key(&damaged.group) {
+                        tokio::time::sleep(NO_SPACE_PAUSE).await;
+                        break;
+                    }
+                }
                 Err(status) => reasons.push(format!("{}: {}", map.name_of(*node), status.message())),
             }
         }

@@ -116,6 +116,10 @@ impl MemoryMachine {
 pub struct Commands(pub Vec<Bytes>);
 
 impl SnapshotSource for Commands {
+    fn descriptor(&self) -> Option<state_machine::partition::Descriptor> {
+        None
+    }
+
     fn approximate_bytes(&self) -> u64 {
         self.0.iter().map(|command| command.len() as u64).sum()
     }

@@ -20,7 +20,7 @@ fn vary<T: Copy>(all: &[Observation], values: &[T], set: impl Fn(&mut Observatio
     varied
 }
 
-fn all_decisions() -> impl Iterator<Item = (Observation, Decision)> {
+fn decisions_with(shortages: &[Option<Shortage>]) -> impl Iterator<Item = (Observation, Decision)> {
     let mut all = vec![Observation::default()];
     let mut longest = all.clone();
     for partition in (1..=MAX_REPLICAS).map(PartitionId) {
@@ -35,10 +35,17 @@ fn all_decisions() -> impl Iterator<Item = (Observation, Decision)> {
     all = vary(&all, &[false, true], |observed, value| observed.has_stopped_replica = value);
     all = vary(&all, &[false, true], |observed, value| observed.has_waited = value);
     all = vary(&all, &[None, Some(false), Some(true)], |observed, value| observed.can_copy_locally = value);
-    all.into_iter().map(|observed| {
-        let decision = decide(&observed);
-        (observed, decision)
+    all.into_iter().flat_map(move |observed| {
+        shortages.iter().map(move |shortage| {
+            let observed = Observation { shortage: *shortage, ..observed.clone() };
+            let decision = decide(&observed);
+            (observed, decision)
+        })
     })
+}
+
+fn all_decisions() -> impl Iterator<Item = (Observation, Decision)> {
+    decisions_with(&[None, Some(Shortage::OldState), Some(Shortage::OtherData)])
 }
 
 fn has_copy_elsewhere(replica: &ObservedReplica) -> bool {
@@ -79,7 +86,10 @@ fn nothing_is_deleted_without_a_reason() {
         let divergent = observed.partitions(|replica| replica.health == Health::Divergent);
         match decision {
             Decision::Keep | Decision::TestLocalCopy => {}
-            Decision::Discard(partitions) => assert!(partitions.is_subset(&divergent), "{observed:?}"),
+            Decision::Discard(partitions) => {
+                let makes_room = observed.shortage == Some(Shortage::OldState);
+                assert!(makes_room || partitions.is_subset(&divergent), "{observed:?}");
+            }
             Decision::Quarantine(_) => {
                 assert!(cannot_run(&observed) || observed.files == DamagedFiles::Removable, "{observed:?}");
             }
@@ -102,8 +112,21 @@ fn a_replica_that_a_majority_needs_waits_for_the_other_nodes() {
 }
 
 #[test]
+fn a_state_makes_room_exactly_if_nothing_is_damaged_and_the_others_are_a_majority() {
+    for (observed, decision) in decisions_with(&[Some(Shortage::OldState)]) {
+        let all = observed.partitions(|_| true);
+        let is_intact = observed.files == DamagedFiles::None
+            && !observed.has_stopped_replica
+            && observed.partitions(|replica| replica.health == Health::Healthy) == all;
+        let has_majorities = observed.partitions(|replica| replica.others == OtherReplicas::Majority) == all;
+        let expected = if is_intact && has_majorities { Decision::Discard(all) } else { Decision::Keep };
+        assert_eq!(decision, expected, "{observed:?}");
+    }
+}
+
+#[test]
 fn damage_is_repaired_if_the_other_replicas_have_majorities() {
-    for (observed, decision) in all_decisions() {
+    for (observed, decision) in decisions_with(&[None]) {
         let mut replicas = observed.replicas.iter();
         let differs = replicas.clone().any(|replica| replica.health == Health::Divergent);
         let is_damaged = differs || cannot_run(&observed) || observed.files != DamagedFiles::None;
