@@ -190,7 +190,11 @@ impl Groups {
         let stopped = self.stopped.lock().get(&group).cloned();
         let stopped = stopped
             .filter(|stopped| stopped.record.replica == damaged.replica && stopped.since == damaged.since);
-        let record = stopped.ok_or_else(|| unfit("the replica was destroyed"))?.record;
+        let stopped = stopped.ok_or_else(|| unfit("the replica was destroyed"))?;
+        if owned.map(|owned| owned.epoch) < stopped.min_epoch {
+            return Err(unfit("the partition has absorbed another one since the copy was made"));
+        }
+        let record = stopped.record;
         let engine = Arc::clone(&self.parts.engine);
         let files = files.map(Arc::new);
         if let Some(files) = files.clone() {

@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use placement::{Bucket, BucketRange, PartitionId, ReplicaId};
+use placement::{Bucket, BucketRange, Epoch, PartitionId, ReplicaId};
 use state_machine::engine::{Changes, StateResult};
 use state_machine::group_state::{Bootstrap, ranges_of};
 use state_machine::keys::{self, KeyRange};
@@ -48,6 +48,8 @@ pub(super) struct StoppedReplica {
     pub cause: StopCause,
     /// When its leader has last offered or sent a snapshot.
     pub offered_at: Option<Instant>,
+    /// A copy with a lower epoch would repeat a merge whose absorbed data is gone.
+    pub min_epoch: Option<Epoch>,
 }
 
 /// The same for other modules.
@@ -179,8 +181,14 @@ impl Groups {
     pub(super) fn add_stopped(&self, record: ReplicaRecord) {
         let cause =
             if record.state == ReplicaState::Outdated { StopCause::NoSpace } else { StopCause::Damage };
-        let stopped =
-            StoppedReplica { record, published: None, since: clock::now(), cause, offered_at: None };
+        let stopped = StoppedReplica {
+            record,
+            published: None,
+            since: clock::now(),
+            cause,
+            offered_at: None,
+            min_epoch: None,
+        };
         self.stopped.lock().insert(stopped.record.group, stopped);
     }
 
@@ -239,6 +247,7 @@ impl Groups {
             since: clock::now(),
             cause,
             offered_at: None,
+            min_epoch: None,
         };
         self.stopped.lock().insert(group.group, stopped);
         Ok(())

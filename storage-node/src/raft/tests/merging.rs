@@ -16,6 +16,7 @@ use super::host::Host;
 use super::replica_node::{dump, put};
 use super::splitting::{CHILD as UPPER, PARENT as LOWER, SPLIT_BUCKET, TestCluster, key_of, write_all};
 use crate::raft::Group;
+use crate::raft::groups::StopCause;
 use crate::raft::network::tests::node::node_id;
 
 type WrittenItems = BTreeMap<String, String>;
@@ -189,6 +190,27 @@ async fn a_node_that_was_down_completes_the_merge() {
         world.check_merged(&written).await;
         world.stop().await;
     }
+}
+
+/// The absorbed replica is destroyed while the copy is on its way.
+#[tokio::test]
+async fn a_survivor_without_state_rejects_a_copy_from_before_the_merge() {
+    let (mut world, _) = two_partitions_on(3).await;
+    world.freeze().await;
+    let follower = world.hosts.iter().find(|host| !host.groups.get(LOWER).unwrap().is_leader());
+    let groups = Arc::clone(&follower.unwrap().groups);
+    let ownership = groups.stop_damaged(&[LOWER].into(), &[], StopCause::NoSpace).await.unwrap();
+    groups.erase_stopped(&[]).await.unwrap();
+    drop(ownership);
+    let outdated = groups.damaged()[0];
+    let copy = groups.copy_from_log(&outdated, &world.map()).unwrap();
+    world.merge().await;
+    world.apply_map().await;
+    assert!(groups.get(UPPER).is_none(), "the absorbed replica keeps its space");
+    let error = groups.install(&outdated, copy).await.unwrap_err();
+    assert!(error.to_string().contains("has absorbed another one"), "{error}");
+    drop(groups);
+    world.stop().await;
 }
 
 /// When the node restarts, the surviving partition has been split again and owns fewer buckets than
