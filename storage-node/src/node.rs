@@ -32,7 +32,7 @@ use crate::seams::tasks::Tasks;
 use crate::security::access::AccessControl;
 use crate::security::tls::Tls;
 use crate::storage::damage::Damage;
-use crate::storage::disk::DiskMonitor;
+use crate::storage::disk::{DiskMonitor, FileSystem, RealFileSystem};
 
 mod admin;
 mod bootstrap;
@@ -130,6 +130,7 @@ pub struct Environment {
     pub clock: WallClock,
     /// Opens the databases.
     pub storage: Arc<dyn Storage>,
+    pub file_system: Arc<dyn FileSystem>,
     /// Opens the stores of backups.
     pub stores: Arc<dyn OpenStore>,
     /// The settings at the start, for comparison with the cluster settings.
@@ -141,6 +142,7 @@ impl Default for Environment {
         Self {
             clock: WallClock::default(),
             storage: Arc::new(RocksDatabases),
+            file_system: Arc::new(RealFileSystem),
             stores: Arc::new(RealStores),
             startup_settings: StartupSettings::default(),
         }
@@ -175,7 +177,11 @@ impl Node {
         Box::pin(async move {
             let folder = Arc::new(DataFolder::open(&config.data)?);
             let cipher = folder.open_cipher(config.encryption_key.as_deref())?;
-            let disk = Arc::new(DiskMonitor::new(&config.data, config.min_free_disk_percent)?);
+            let disk = Arc::new(DiskMonitor::on(
+                environment.file_system,
+                &config.data,
+                config.min_free_disk_percent,
+            )?);
             let metrics = Arc::new(Metrics::new());
             memory_metrics::export_budgets(metrics.registry(), &config);
             let settings = Arc::new(SharedSettings::new(environment.startup_settings, &config));

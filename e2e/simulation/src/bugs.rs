@@ -58,6 +58,10 @@ pub enum Bug {
     RepairFromOldCopy,
     /// A replica that is known to differ is copied.
     RepairFromDamagedReplica,
+    /// An empty replica serves stale reads while it waits for its snapshot.
+    StaleReadFromEmptyReplica,
+    /// A follower keeps its old state, although its snapshot does not fit beside it.
+    NoRoomForSnapshot,
     /// A scrub compares the current states of replicas, which are at different entries.
     DigestsOfDifferentEntries,
     /// The effects of writes are applied to another state than the one that the leader has read.
@@ -111,6 +115,8 @@ impl Bug {
             Self::MarkAfterGap => Some(Rule::MarksAreRestorable),
             Self::RepairFromOldCopy => Some(Rule::CopiesReachTheLog),
             Self::RepairFromDamagedReplica => Some(Rule::CopiesAreFromHealthyReplicas),
+            Self::StaleReadFromEmptyReplica => Some(Rule::LaggingReplicasServeNoReads),
+            Self::NoRoomForSnapshot => Some(Rule::OldStatesMakeRoom),
             Self::DigestsOfDifferentEntries => Some(Rule::DigestsAreOfOneEntry),
             Self::EffectsWithoutBase => Some(Rule::EffectsNeedTheirBase),
             Self::EffectsWithoutResponses => Some(Rule::EffectsStoreResponses),
@@ -174,6 +180,11 @@ impl Bug {
                 | Self::RepairFromDamagedReplica
                 | Self::DigestsOfDifferentEntries
         )
+    }
+
+    /// Whether only a run with small disks shows it.
+    pub fn needs_small_disks(self) -> bool {
+        matches!(self, Self::StaleReadFromEmptyReplica | Self::NoRoomForSnapshot)
     }
 
     /// The error of the clients.

@@ -100,7 +100,7 @@ impl Clients {
     }
 
     /// Creates a client that connects to a single node.
-    fn connect_to(node: usize) -> Result<Client, trilith_client::Error> {
+    pub fn connect_to(node: usize) -> Result<Client, trilith_client::Error> {
         let options =
             Options { connect: Some(network::connect_lazily), watch_map: false, ..Options::default() };
         Client::connect_lazy(vec![format!("node-{node}:{GRPC_PORT}")], options)
@@ -274,7 +274,7 @@ pub fn now_ms() -> u64 {
     turmoil::since_epoch().expect("clients run in a simulation").as_millis() as u64
 }
 
-async fn create_table(admin: &Admin, name: &str, partitions: u32, backup: bool) -> anyhow::Result<()> {
+pub async fn create_table(admin: &Admin, name: &str, partitions: u32, backup: bool) -> anyhow::Result<()> {
     let history = backup.then(|| HistorySettings { backup, ..HistorySettings::default() });
     let table = CreateTableRequest {
         name: name.to_owned(),

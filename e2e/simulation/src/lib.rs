@@ -14,6 +14,7 @@
 //!     └─ checks        invariants that must always hold
 //!   restores           another kind of run: backups, damage in the store, and lost clusters
 //!   set_backs          a third kind: the metadata is set back, and continuous backup has gaps
+//!   small_disks        a fourth kind: a follower catches up without room for a second copy
 //!   bugs               known bugs that can be injected, to test the simulation
 //! ```
 //!
@@ -48,6 +49,7 @@ mod panics;
 mod restores;
 mod set_backs;
 mod site;
+mod small_disks;
 mod state_disk;
 mod trace;
 mod wire;
@@ -87,6 +89,11 @@ pub fn run_restores(seed: u64, bug: Option<Bug>) -> anyhow::Result<Outcome> {
 /// Runs a cluster whose metadata is set back, and compares restores from all its timelines with a model.
 pub fn run_set_backs(seed: u64, bug: Option<Bug>) -> anyhow::Result<Outcome> {
     run_on_thread(seed, move |folder, trace| world::set_backs::run(seed, bug, folder, trace))
+}
+
+/// Runs a cluster whose disks are too small for two copies, with a follower that needs snapshots.
+pub fn run_small_disks(seed: u64, bug: Option<Bug>) -> anyhow::Result<Outcome> {
+    run_on_thread(seed, move |folder, trace| world::small_disks::run(seed, bug, folder, trace))
 }
 
 fn run_on_thread(

@@ -16,6 +16,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Simulate a whole cluster, once for each seed, until a seed finds an error.
 #[derive(Debug, Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the flags of a command line")]
 struct Arguments {
     /// The first seed.
     #[arg(long, env = "SEED", default_value_t = 1)]
@@ -35,6 +36,9 @@ struct Arguments {
     /// Simulate set-backs of the metadata and gaps in continuous backup, instead of faults of nodes.
     #[arg(long, conflicts_with = "restores")]
     set_backs: bool,
+    /// Simulate a follower that catches up on a disk without room for a second copy.
+    #[arg(long, conflicts_with_all = ["restores", "set_backs"])]
+    small_disks: bool,
     /// Inject a known bug.
     #[arg(long)]
     bug: Option<Bug>,
@@ -58,11 +62,14 @@ fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let seed = arguments.seed;
     let started = Instant::now();
     let has_restores = arguments.restores || arguments.bug.is_some_and(Bug::needs_restores);
-    let has_set_backs = arguments.set_backs || arguments.bug.is_some_and(Bug::needs_set_backs);
-    let simulate = match (has_restores, has_set_backs) {
-        (true, _) => simulation::run_restores,
-        (false, true) => simulation::run_set_backs,
-        (false, false) => simulation::run,
+    let simulate = if has_restores {
+        simulation::run_restores
+    } else if arguments.set_backs || arguments.bug.is_some_and(Bug::needs_set_backs) {
+        simulation::run_set_backs
+    } else if arguments.small_disks || arguments.bug.is_some_and(Bug::needs_small_disks) {
+        simulation::run_small_disks
+    } else {
+        simulation::run
     };
     let Outcome { error: wrong, lines, checksum: sum } = simulate(seed, arguments.bug)?;
     let took = started.elapsed().as_secs_f64();
@@ -86,8 +93,13 @@ impl Arguments {
     /// The arguments that change a run.
     fn kind_of_run(&self) -> Vec<String> {
         let bug = self.bug.map(|bug| format!("--bug={}", name_of(bug)));
-        let kind = self.restores.then_some("--restores").or(self.set_backs.then_some("--set-backs"));
-        kind.map(str::to_owned).into_iter().chain(bug).collect()
+        let flags = [
+            (self.restores, "--restores"),
+            (self.set_backs, "--set-backs"),
+            (self.small_disks, "--small-disks"),
+        ];
+        let given = flags.into_iter().filter(|(is_given, _)| *is_given);
+        given.map(|(_, flag)| flag.to_owned()).chain(bug).collect()
     }
 }
 

@@ -18,6 +18,7 @@ use storage_node::control::node_settings::StartupSettings;
 use storage_node::node::{Environment, Node};
 use storage_node::seams::clock::{self, WallClock};
 use storage_node::seams::runtime::random_between;
+use storage_node::storage::disk::{FileSystem, RealFileSystem};
 use uuid::Uuid;
 
 use crate::backup_store::BackupStore;
@@ -57,6 +58,8 @@ pub struct Site {
     pub backup_keep: Cell<Option<Retention>>,
     /// A moment that this node has just taken.
     pub moment: RefCell<Option<Moment>>,
+    /// Tells the node how full its disk is.
+    pub file_system: RefCell<Arc<dyn FileSystem>>,
     folder: PathBuf,
     first: bool,
     /// The maximum election timeout. After acknowledging a leader, replicas of this node vote for
@@ -121,6 +124,7 @@ impl Site {
             cluster: Cell::new(CLUSTER),
             backup_keep: Cell::new(None),
             moment: RefCell::default(),
+            file_system: RefCell::new(Arc::new(RealFileSystem)),
             folder,
             first: number == 1,
             election_timeout,
@@ -179,6 +183,7 @@ impl Site {
         let environment = Environment {
             clock,
             storage: Arc::clone(&self.disk) as _,
+            file_system: Arc::clone(&self.file_system.borrow()),
             stores,
             startup_settings: StartupSettings::default(),
         };

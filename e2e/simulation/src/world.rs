@@ -28,6 +28,7 @@ use crate::{network, panics};
 pub mod restores;
 pub mod set_backs;
 mod silent_change;
+pub mod small_disks;
 
 /// The workload continues for this time after the last fault.
 const CALM_DURATION: Duration = Duration::from_secs(3);

@@ -1,8 +1,10 @@
 //! Disk usage. On a nearly full disk, the node rejects writes that need space while there is still
 //! space for its own log.
 
+use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use super::compaction_headroom;
@@ -31,9 +33,31 @@ fn reserved_bytes(total: u64) -> u64 {
     needs.min(total / MAX_RESERVED_DIVISOR)
 }
 
+/// Tells the space of the disk with a folder. Simulations replace it.
+pub trait FileSystem: Debug + Send + Sync {
+    fn space(&self, folder: &Path) -> io::Result<DiskSpace>;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct DiskSpace {
+    pub free: u64,
+    pub total: u64,
+}
+
+#[derive(Debug)]
+pub struct RealFileSystem;
+
+impl FileSystem for RealFileSystem {
+    fn space(&self, folder: &Path) -> io::Result<DiskSpace> {
+        let disk = rustix::fs::statvfs(folder)?;
+        Ok(DiskSpace { free: disk.f_bavail * disk.f_frsize, total: disk.f_blocks * disk.f_frsize })
+    }
+}
+
 /// Monitors the file system of the data folder.
 #[derive(Debug)]
 pub struct DiskMonitor {
+    file_system: Arc<dyn FileSystem>,
     path: PathBuf,
     percent: AtomicU8,
     nearly_full: AtomicBool,
@@ -46,7 +70,13 @@ impl DiskMonitor {
     /// Creates a monitor. The disk is nearly full if less than `percent` of it is free, or less
     /// than the node reserves for itself. 0: never.
     pub fn new(path: &Path, percent: u8) -> io::Result<Self> {
+        Self::on(Arc::new(RealFileSystem), path, percent)
+    }
+
+    /// The same on another file system.
+    pub fn on(file_system: Arc<dyn FileSystem>, path: &Path, percent: u8) -> io::Result<Self> {
         let watch = Self {
+            file_system,
             path: path.to_owned(),
             percent: AtomicU8::new(percent),
             nearly_full: AtomicBool::new(false),
@@ -77,9 +107,7 @@ impl DiskMonitor {
 
     /// Reads the disk usage again, and returns whether the disk is nearly full.
     pub fn refresh(&self) -> io::Result<bool> {
-        let disk = rustix::fs::statvfs(&self.path)?;
-        let free = disk.f_bavail * disk.f_frsize;
-        let total = disk.f_blocks * disk.f_frsize;
+        let DiskSpace { free, total } = self.file_system.space(&self.path)?;
         self.free_bytes.store(free, Ordering::Relaxed);
         self.total_bytes.store(total, Ordering::Relaxed);
         let before = self.nearly_full.load(Ordering::Relaxed);

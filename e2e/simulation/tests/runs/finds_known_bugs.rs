@@ -120,6 +120,18 @@ fn finds_a_repair_from_a_damaged_replica() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "make test-bugs"]
+fn finds_stale_reads_from_an_empty_replica() -> anyhow::Result<()> {
+    is_found("stale-read-from-empty-replica", 1, 10)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_a_follower_without_room_for_its_snapshot() -> anyhow::Result<()> {
+    is_found("no-room-for-snapshot", 1, 10)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
 fn finds_digests_of_different_entries() -> anyhow::Result<()> {
     is_found("digests-of-different-entries", 1, 40)
 }

@@ -55,6 +55,17 @@ fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_all_protocols
 }
 
 #[test]
+fn followers_catch_up_on_small_disks_in_two_seeds() -> anyhow::Result<()> {
+    simulate(&["--small-disks", "--runs", "2", "--at-once", "1"]).map(drop)
+}
+
+#[test]
+#[ignore = "make test-simulation"]
+fn followers_catch_up_on_small_disks_in_forty_seeds() -> anyhow::Result<()> {
+    simulate(&["--small-disks", "--runs", "40"]).map(drop)
+}
+
+#[test]
 fn the_restores_of_five_seeds_equal_the_model() -> anyhow::Result<()> {
     simulate(&["--restores", "--runs", "5", "--at-once", "1"]).map(drop)
 }
