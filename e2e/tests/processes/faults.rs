@@ -8,10 +8,12 @@
 //!   repair         damaged files and failing disks in a cluster
 //!   fence          a node that must not use its data
 //!   full_disk      full disks
+//!   catch_up       followers that need a snapshot
 //!   network        broken links, and nodes that are cut off
 //!   shared_client  two processes with the same client id
 //! ```
 
+mod catch_up;
 mod clusters;
 mod command_lines;
 mod damage;
