@@ -2,12 +2,12 @@
 
 use std::cell::Cell;
 
-use anyhow::ensure;
+use anyhow::{Context as _, bail, ensure};
 use e2e::cluster::security::User;
 use e2e::redis::{Reply, encode};
 use e2e::until;
-use futures::FutureExt as _;
-use futures::future::{select_all, try_join_all};
+use futures::future::try_join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use serde_json::{Map, Value};
 
 use super::Node;
@@ -64,16 +64,17 @@ async fn endless_scripts_of_a_reader_and_a_writer_stop_no_write_of_another_user(
     for (connection, name) in &mut connections {
         connection.send(&encode(&[*name, SCRIPT, "0"].map(Vec::from))).await?;
     }
-    let (reply, _, _) =
-        select_all(connections.iter_mut().map(|(connection, _)| connection.reply().boxed())).await;
-    let (reply, _) = reply?;
+    let mut replies: FuturesUnordered<_> =
+        connections.iter_mut().map(|(connection, _)| connection.reply()).collect();
+    let (reply, _) = replies.next().await.context("no script was sent")??;
     ensure!(
         matches!(&reply, Reply::Error(_)) && !reply.to_string().contains("NOPERM"),
         "a script returned {reply}"
     );
-
-    for number in 0..3 {
-        ann.run(&["SET", "key", &number.to_string()]).await?;
+    tokio::select! {
+        biased;
+        _ = replies.take(CONNECTIONS).count() => bail!("the write has waited for half of the scripts"),
+        reply = ann.run(&["SET", "key", "1"]) => drop(reply?),
     }
     drop(connections);
     node.finish()
