@@ -26,7 +26,7 @@ use super::meter::{Cost, Meter, MeteredResult};
 use crate::delta::{Delta, MIN_RECORD_BYTES};
 use crate::item::StoredItem;
 use crate::json::tree::max_tree_bytes;
-use crate::partition::history::{effective_retention, has_continuous_backup};
+use crate::partition::history::{Retention, effective_retention, has_continuous_backup};
 use crate::partition::indexes::{Indexes, PartitionView, Replacement};
 use crate::partition::progress::Progress;
 use crate::partition::value_constraint::ValueConstraint;
@@ -65,7 +65,8 @@ pub(super) struct Draft {
     committed_counter: u64,
     constraint: ValueConstraint,
     indexes: Indexes,
-    has_history: bool,
+    /// None: the partition keeps no history.
+    retention: Option<Retention>,
     /// Whether the history has tree nodes and touches.
     has_continuous_backup: bool,
     /// Whether the history has the replaced items.
@@ -123,7 +124,7 @@ impl Draft {
             counter: progress.counter,
             committed_counter: progress.counter,
             constraint,
-            has_history: retention.is_some(),
+            retention,
             has_continuous_backup: retention.is_some() && settings.is_some_and(has_continuous_backup),
             keeps_before: retention.is_some_and(|retention| retention.before),
             has_tree_nodes_or_deadlines: progress.has_tree_nodes_or_deadlines,

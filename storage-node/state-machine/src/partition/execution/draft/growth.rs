@@ -126,7 +126,7 @@ impl Draft {
     /// The size of a write in the history, without its tree nodes.
     fn change_bytes(&self, write: &Write) -> isize {
         let is_touch = write.kind == Kind::Touch;
-        if !self.has_history || is_touch && !self.records_touches() {
+        if self.retention.is_none() || is_touch && !self.records_touches() {
             return 0;
         }
         let events = write.redis_events.as_ref().map_or(0, String::len);
