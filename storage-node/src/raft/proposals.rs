@@ -48,6 +48,8 @@ const MAX_ENTRY_BYTES: usize = 1 << 20;
 /// Without a majority, an entry stays in flight. Commands that wait behind it for this long are rejected: their
 /// clients have given up, and they occupy memory that writes to other partitions need.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// An idle queue keeps room for this many proposals. No pool counts it.
+const IDLE_CAPACITY: usize = 64;
 
 /// Added to the age of retried writes. It covers the way to this node, and the difference between
 /// the clocks of two leaders.
@@ -315,7 +317,12 @@ impl Proposals {
     }
 
     fn complete_entry(&self) {
-        self.queue.lock().in_flight -= 1;
+        let mut queue = self.queue.lock();
+        queue.in_flight -= 1;
+        if queue.in_flight == 0 && queue.commands.is_empty() {
+            queue.commands.shrink_to(IDLE_CAPACITY);
+        }
+        drop(queue);
         self.completed.notify_waiters();
     }
 
