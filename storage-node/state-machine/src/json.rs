@@ -16,3 +16,4 @@ pub mod projection;
 pub mod schema;
 pub mod text;
 pub mod tree;
+mod unique_items;

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::text::Json;
 use super::tree::{ELEMENT_BYTES, MAX_TREE_BYTES, MEMBER_BYTES, OBJECT_BYTES};
+use super::unique_items::UniqueItems;
 
 /// The most bytes of a schema.
 pub const MAX_SCHEMA_BYTES: usize = 64 << 10;
@@ -24,6 +25,8 @@ const MAX_LEVELS: usize = 200;
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 /// The most memory of all patterns together. Each gets an equal part.
 const MAX_ALL_PATTERNS_BYTES: usize = 8 << 20;
+/// The most memory of a compiled schema with full caches. It allows about 100 simple patterns.
+const MAX_MEMORY_BYTES: usize = 128 << 20;
 /// The least memory that a compiled pattern counts as.
 const MIN_PATTERN_BYTES: usize = 4 << 10;
 /// The cache of a lazy DFA. With too many states for it, `regex` uses a slower algorithm.
@@ -73,6 +76,7 @@ impl Schema {
             .with_pattern_options(
                 PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(DFA_CACHE_BYTES),
             )
+            .with_keyword("uniqueItems", |_, value, _| Ok(Box::new(UniqueItems(value == true))))
             .offline()
             .build(&schema)
             .map_err(|error| {
@@ -85,6 +89,14 @@ impl Schema {
         let distinct: BTreeSet<_> = patterns.into_iter().collect();
         let of_patterns: usize = distinct.into_iter().map(|pattern| memory_of(pattern, pattern_bytes)).sum();
         let memory_bytes = PART_BYTES * parts + TEXT_FACTOR * text.len() + of_patterns;
+        if memory_bytes > MAX_MEMORY_BYTES {
+            return Err(format!(
+                "the patterns of the schema can take {} MiB, and the limit is {} MiB: use fewer or shorter ones, and \
+                 write groups as (?:…)",
+                memory_bytes >> 20,
+                MAX_MEMORY_BYTES >> 20
+            ));
+        }
         Ok(Self { validator, parts, passes, has_alternatives, memory_bytes, turn })
     }
 
@@ -427,6 +439,12 @@ mod tests {
         let levels: Vec<_> = (0..40).map(level).collect();
         let schema = format!(r##"{{"$ref":"#/$defs/a0","$defs":{{{},"a40":{{}}}}}}"##, levels.join(","));
         assert!(parse_error(&schema).contains("more than 20000 parts"));
+    }
+
+    #[test]
+    fn the_memory_of_the_groups_in_a_pattern_is_limited() {
+        let schema = format!(r#"{{"pattern": "{}[ab]{{3000}}"}}"#, "()".repeat(8_000));
+        assert!(parse_error(&schema).contains("the limit is 128 MiB"));
     }
 
     #[test]
