@@ -74,6 +74,18 @@ async fn a_lost_right_closes_a_tracking_connection_without_a_write() {
 }
 
 #[tokio::test]
+async fn notifications_end_when_their_connection_gets_another_user() {
+    let cluster = Cluster::start().await;
+    node_for_tests::add_user_with_prefix(&cluster.node, DEFAULT_TABLE, "public:").await;
+    let mut client = cluster.connect();
+    client.send(["HELLO", "3"]).await;
+    client.send(["SUBSCRIBE", "__keyspace@0__:public:1"]).await;
+    client.expect_after_replies(&format!("AUTH {USER} {SECRET}")).await;
+    assert_eq!(client.line().await, "");
+    cluster.node.stop().await;
+}
+
+#[tokio::test]
 async fn a_message_counts_once_while_it_is_sent_to_many_subscribers() {
     let cluster = Cluster::start().await;
     let payload = "m".repeat(256 << 10);

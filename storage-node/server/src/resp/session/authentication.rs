@@ -103,6 +103,9 @@ impl Session {
     }
 
     pub(super) fn set_caller(&mut self, caller: Caller) {
+        // The watches of keyspace notifications have the rights of the caller that started them.
+        let is_other_user = caller.user_name() != self.server.operations.caller().user_name();
+        self.closing |= is_other_user && self.subscriptions.notifier.is_some();
         caller.user_name().clone_into(&mut self.registration.client.state.lock().user);
         self.server.operations = self.server.operations.with_caller(caller);
         self.is_permitted = false;
