@@ -33,7 +33,9 @@ const HISTORY_RESERVE_DIVISOR: u64 = 4;
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// This part of the memory for client sessions stays free for those that begin until the next check.
 const NEW_SESSION_DIVISOR: u64 = 4;
-const SNAPSHOT_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+const SNAPSHOT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// Read snapshots end if less than this part of the disk's reserve is free.
+const MIN_RESERVE_PERCENT_FOR_SNAPSHOTS: u64 = 80;
 /// The logs are purged when this fraction of a memtable of the log was written, so that a segment
 /// has few live entries left when it is compacted. The memtable of the state is about as full by
 /// then, so it is flushed only once.
@@ -191,10 +193,14 @@ fn largest_share(mut used: Vec<u64>, mut total: u64) -> Option<u64> {
     None
 }
 
-/// Releases read snapshots of abandoned scans, queries and watches.
-pub async fn release_expired_snapshots(router: Arc<Router>) {
+/// Releases read snapshots of abandoned scans, queries and watches. Releases all while the reserve of the disk
+/// shrinks: they keep what the remaining writes overwrite, such as the records of client sessions.
+pub async fn release_expired_snapshots(router: Arc<Router>, disk: Arc<DiskMonitor>) {
     loop {
         tokio::time::sleep(SNAPSHOT_SWEEP_INTERVAL).await;
+        if disk.free_bytes() < disk.min_free_bytes() / 100 * MIN_RESERVE_PERCENT_FOR_SNAPSHOTS {
+            router.read_snapshots().release_all();
+        }
         router.read_snapshots().release_expired(clock::now());
     }
 }

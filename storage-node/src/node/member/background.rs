@@ -118,7 +118,10 @@ impl Member {
         tasks.spawn("table settings", maintenance::apply_table_settings(router(), stores, disk()));
         tasks.spawn("index builds and item moves", rewrites::run(router()));
         tasks.spawn("sessions", maintenance::trim_sessions(router(), MemoryBudget::from(&*node.config)));
-        tasks.spawn("read snapshots", maintenance::release_expired_snapshots(router()));
+        tasks.spawn(
+            "read snapshots",
+            maintenance::release_expired_snapshots(router(), Arc::clone(&node.disk)),
+        );
         let log = Arc::clone(&self.log);
         let buffer_bytes = node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes);
         tasks.spawn(
