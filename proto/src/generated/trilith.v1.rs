@@ -8922,6 +8922,9 @@ pub struct BackupFile {
     /// Writes were held at the moment, so all later ones have a later time.
     #[prost(bool, tag = "11")]
     pub writes_held: bool,
+    /// The time of the partition's last entry. After a set-back, other writes can have the same revision.
+    #[prost(uint64, tag = "12")]
+    pub changed_ms: u64,
 }
 /// The end of such a file.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -64,6 +64,7 @@ impl NodeBackup {
             clock_ms: partition.clock_ms,
             moment: partition.moment.clone(),
             writes_held: partition.writes_held,
+            changed_ms: partition.changed_ms,
             ..BackupFile::default()
         };
         let mut reader = ItemReader {

@@ -180,6 +180,7 @@ impl NodeBackup {
             let is_same = |(run, file): &&(BucketRange, &BackupFile)| {
                 *run == buckets
                     && file.revision == partition.revision
+                    && file.changed_ms == partition.changed_ms
                     // Reads can have renewed deadlines without a new revision, also in the same
                     // millisecond.
                     && file.writes_held
