@@ -19,7 +19,7 @@ imports() {
     # A type that lib.rs exports counts as its module: `crate::Operations` as `crate::operations`.
     exports=$(find "$1" -maxdepth 1 -name lib.rs -exec \
         sed -nE 's/^pub use ([a-z_]+)::([A-Za-z]+);$/s,\\bcrate::\2\\b,crate::\1,g;/p' {} +)
-    find "$1" -name '*.rs' ! -name '*tests.rs' ! -path '*/tests/*' ! -name lib.rs ! -name main.rs |
+    find "$1" -name '*.rs' ! -name '*tests.rs' ! -path '*tests/*' ! -name lib.rs ! -name main.rs |
         while read -r file; do
             module=${file#"$1"/}
             module=${module%%/*}

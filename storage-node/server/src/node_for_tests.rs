@@ -90,7 +90,11 @@ pub async fn add_user_with_prefixes(node: &Arc<Node>, prefixes: &[(&str, &'stati
         let rights = vec![Right::Read.into(), Right::Write.into()];
         Grant { table: (*table).to_owned(), prefix: (*prefix).into(), rights }
     };
-    let grants: Vec<_> = prefixes.iter().map(grant).collect();
+    add_user_with_grants(node, prefixes.iter().map(grant).collect()).await;
+}
+
+/// Stores the user in the cluster of a node.
+pub async fn add_user_with_grants(node: &Arc<Node>, grants: Vec<Grant>) {
     let user = PutUserRequest {
         name: USER.to_owned(),
         grants: Some(Grants { grants: grants.clone() }),

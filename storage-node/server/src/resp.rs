@@ -57,7 +57,7 @@ mod tracking;
 pub mod parse;
 
 /// The initially selected table. In cluster mode, the only one.
-const DEFAULT_TABLE: &str = "default";
+pub(crate) const DEFAULT_TABLE: &str = "default";
 /// The user for clients that send only a password. Anonymous clients are shown with this name too.
 const DEFAULT_USER: &str = "default";
 /// The Redis version that the commands are compatible with.

@@ -21,6 +21,9 @@ use crate::resp::{self, RespServer};
 use crate::text::connection::Limits;
 use crate::{Operations, grpc, http, readiness, text};
 
+#[cfg(test)]
+mod metering_tests;
+
 /// The shutdown timeout for connections that clients or other nodes keep open.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 

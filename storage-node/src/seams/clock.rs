@@ -19,6 +19,10 @@ pub fn thread_processor_time() -> Duration {
     if super::simulation::is_active() {
         return Duration::ZERO;
     }
+    real_processor_time()
+}
+
+pub(super) fn real_processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 

@@ -5,11 +5,12 @@
 //! all simulated nodes, so it is stored per thread. A real node never sets it.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 
 use super::network::ConnectResult;
-use super::runtime;
+use super::{clock, runtime};
 
 /// How simulated nodes connect to each other.
 #[derive(Clone, Copy)]
@@ -68,6 +69,7 @@ thread_local! {
     static DISABLED_RULE: Cell<Option<Rule>> = const { Cell::new(None) };
     static NODE_SPEED: Cell<u64> = const { Cell::new(0) };
     static HAS_BACKUP_BACKLOG: Cell<bool> = const { Cell::new(false) };
+    static BLOCKING_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static STOPS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -86,6 +88,19 @@ pub fn begin(seed: u64, network: Network) {
 /// of the node.
 pub fn take_stops() -> Vec<String> {
     STOPS.take()
+}
+
+/// The processor time of this thread, without the blocking work that real nodes keep off their worker threads.
+pub fn worker_time() -> Duration {
+    clock::real_processor_time().saturating_sub(BLOCKING_TIME.get())
+}
+
+/// Runs blocking work on this thread.
+pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+    let before = worker_time();
+    let output = work();
+    BLOCKING_TIME.set(clock::real_processor_time().saturating_sub(before));
+    output
 }
 
 /// Disables one rule for the nodes on this thread, or enables all rules.

@@ -31,7 +31,7 @@ pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Joi
 #[expect(clippy::disallowed_methods, reason = "this is the seam")]
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     if simulation::is_active() {
-        return work();
+        return simulation::run_blocking(work);
     }
     output_of(tokio::task::spawn_blocking(work).await).await
 }
@@ -66,6 +66,9 @@ pub async fn background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'st
 /// Runs an operation on this thread that may block for long. Other threads take over the tasks of
 /// this one meanwhile.
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    if simulation::is_active() {
+        return simulation::run_blocking(work);
+    }
     if has_workers() && !IS_OFFLOAD_THREAD.get() { tokio::task::block_in_place(work) } else { work() }
 }
 
