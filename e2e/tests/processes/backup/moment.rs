@@ -74,7 +74,7 @@ async fn the_command_says_if_a_backup_has_several_moments() -> anyhow::Result<()
         .await?;
         cluster.start(2).await
     };
-    let (backup, _) = tokio::try_join!(trilith(&endpoints, &["backup", "now"]), restart)?;
+    let (backup, ()) = tokio::try_join!(trilith(&endpoints, &["backup", "now"]), restart)?;
     let output = backup.success()?;
     ensure!(output.contains("several moments"), "{output}");
     cluster.finish()
