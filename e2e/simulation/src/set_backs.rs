@@ -313,7 +313,8 @@ impl Scenario {
         let entries = status.nodes.into_iter().filter_map(|node| node.entry);
         let (names, lost): (Vec<_>, Vec<_>) =
             entries.filter(|entry| entry.name != "node-1").map(|entry| (entry.name, entry.node)).unzip();
-        self.setup.recovery.replace(Some(RecoverMetadataRequest { cluster: status.cluster, lost }));
+        let request = RecoverMetadataRequest { cluster: status.cluster, lost, drop_changed_tables: false };
+        self.setup.recovery.replace(Some(request));
         self.cause(Event::OnlyFirstNodeReturns).await?;
         until_every("the metadata is recovered", TIMEOUT, POLL_INTERVAL, async || {
             ensure!(self.setup.recovery.borrow().is_none(), "the call fails: see the log");

@@ -1,14 +1,16 @@
 //! Tests `trilith cluster recover`, after most nodes and their disks are lost.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use e2e::commands::{CommandResult, trilith};
 use e2e::until::until_every;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, replicas, until};
-use proto::v1::CreateTableRequest;
+use placement::{Move, NodeId, PartitionId, ReplicaId};
+use proto::v1::{CreateTableRequest, ListTablesRequest, StartMovesRequest};
 use serde_json::Value;
-use trilith_client::{Condition, PutOptions};
+use trilith_client::{Condition, PutOptions, Table};
 
 const KEYS: u32 = 200;
 const DOCUMENT: &str = include_str!("../../../docs/operating/recovery.md");
@@ -63,6 +65,57 @@ async fn await_metadata(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
         let nodes = cluster.status_of(node).await?.nodes;
         let holders = nodes.iter().filter(|node| node.has_meta_replica).count();
         ensure!(meta.voters.len() == 3 && !meta.joint && holders == 3, "{meta:?} {nodes:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// Of five nodes, those that have a replica of the meta group, and the others.
+async fn metadata_holders(cluster: &Cluster) -> anyhow::Result<(Vec<usize>, Vec<usize>)> {
+    until("three nodes have the metadata", async || {
+        let status = cluster.status_of(0).await?;
+        let has_metadata = |number: &usize| {
+            let name = format!("node-{}", number + 1);
+            let is_it = |entry: &proto::v1::NodeEntry| entry.name == name;
+            let mut nodes = status.nodes.iter();
+            nodes.any(|node| node.has_meta_replica && node.entry.as_ref().is_some_and(is_it))
+        };
+        let (with, without): (Vec<usize>, Vec<usize>) = (0..5).partition(has_metadata);
+        ensure!(with.len() == 3, "{with:?}");
+        Ok((with, without))
+    })
+    .await
+}
+
+async fn create_single_replica(cluster: &Cluster, name: &str) -> anyhow::Result<Table> {
+    let request = CreateTableRequest {
+        name: name.to_owned(),
+        replicas: 1,
+        partitions: 1,
+        max_partitions: 1,
+        wait: true,
+        ..CreateTableRequest::default()
+    };
+    let client = cluster.client()?;
+    client.admin().with_deadline(TIMEOUT).create_table(request).await?;
+    Ok(client.table(name).with_deadline(TIMEOUT))
+}
+
+/// Moves the only replica of a table.
+async fn move_table(cluster: &Cluster, table: &str, node: usize) -> anyhow::Result<()> {
+    let admin = cluster.client()?.admin();
+    let to = cluster.id_of(node).await?.context("the node has no id")?;
+    until("the replica has moved", async || {
+        let partition = PartitionId(cluster.partition_of(table, b"k").await?);
+        let partitions = admin.map().await?.partitions;
+        let listed = partitions.iter().find(|listed| listed.partition == partition.0);
+        let [only] = &listed.context("the partition is unknown")?.replicas[..] else { bail!("it is moving") };
+        let from = NodeId::from_bytes(&only.node).context("the replica has no node")?;
+        if from != to {
+            let order = Move::Replace { partition, replica: ReplicaId(only.replica), from, to };
+            admin.start_moves(StartMovesRequest { moves: vec![(&order).into()], map_revision: 0 }).await?;
+            bail!("the move has started");
+        }
         Ok(())
     })
     .await
@@ -131,16 +184,7 @@ async fn a_partition_that_begins_empty_twice_reuses_no_version() -> anyhow::Resu
     let scenario = Scenario::start("recovery of an empty partition")?;
     let mut cluster =
         Cluster::form(ClusterOptions { nodes: 5, partitions: 1, ..ClusterOptions::default() }).await?;
-    let single = CreateTableRequest {
-        name: "single".into(),
-        replicas: 1,
-        partitions: 1,
-        wait: true,
-        ..CreateTableRequest::default()
-    };
-    let client = cluster.client()?;
-    client.admin().with_deadline(TIMEOUT).create_table(single).await?;
-    let table = client.table("single").with_deadline(TIMEOUT);
+    let table = create_single_replica(&cluster, "single").await?;
     let partition = cluster.partition_of("single", b"k").await?;
     let mut version = table.put("k", "v", PutOptions::default()).await?.version;
     for alive in [5, 4] {
@@ -224,19 +268,7 @@ async fn a_cluster_continues_from_its_last_node() -> anyhow::Result<()> {
 async fn only_partitions_without_a_majority_are_recovered() -> anyhow::Result<()> {
     let scenario = Scenario::start("recovery of some partitions")?;
     let mut cluster = cluster_with_items(5, 16).await?;
-    let (with_metadata, without) = until("three nodes have the metadata", async || {
-        let status = cluster.status_of(0).await?;
-        let has_metadata = |number: &usize| {
-            let name = format!("node-{}", number + 1);
-            let is_it = |entry: &proto::v1::NodeEntry| entry.name == name;
-            let mut nodes = status.nodes.iter();
-            nodes.any(|node| node.has_meta_replica && node.entry.as_ref().is_some_and(is_it))
-        };
-        let (with, without): (Vec<usize>, Vec<usize>) = (0..5).partition(has_metadata);
-        ensure!(with.len() == 3, "{with:?}");
-        Ok((with, without))
-    })
-    .await?;
+    let (with_metadata, without) = metadata_holders(&cluster).await?;
     for node in &without {
         cluster.kill9(*node)?;
         std::fs::remove_dir_all(cluster.data(*node)?)?;
@@ -258,5 +290,75 @@ async fn only_partitions_without_a_majority_are_recovered() -> anyhow::Result<()
     })
     .await?;
     check_items(&cluster).await?;
+    cluster.finish()
+}
+
+/// The only copies of two tables are where the surviving metadata does not expect them.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn metadata_that_is_behind_destroys_no_table_without_consent() -> anyhow::Result<()> {
+    let scenario = Scenario::start("recovery from metadata that is behind")?;
+    let mut cluster =
+        Cluster::form(ClusterOptions { nodes: 5, partitions: 0, ..ClusterOptions::default() }).await?;
+    let (holders, others) = metadata_holders(&cluster).await?;
+    let (&[behind, first_lost, second_lost], &[source, other]) = (&holders[..], &others[..]) else {
+        bail!("{holders:?} have the metadata")
+    };
+    for name in ["kept", "moved"] {
+        create_single_replica(&cluster, name).await?.put("k", name, PutOptions::default()).await?;
+        move_table(&cluster, name, source).await?;
+    }
+    until("all replicas of the metadata have the moves", async || {
+        let mut logs = BTreeSet::new();
+        for node in &holders {
+            logs.insert(cluster.group_at(*node, 0).await?.context("it has no metadata")?.applied_index);
+        }
+        ensure!(logs.len() == 1, "{logs:?}");
+        Ok(())
+    })
+    .await?;
+    cluster.kill9(behind)?;
+    let newcomer = cluster.start_node(None, &[]).await?;
+    cluster.join(newcomer, source).await?;
+    move_table(&cluster, "moved", newcomer).await?;
+    create_single_replica(&cluster, "newer").await?;
+    move_table(&cluster, "newer", other).await?;
+    let mut lost = Vec::new();
+    for node in [first_lost, second_lost] {
+        lost.push(cluster.id_of(node).await?.context("the node has no id")?.to_string());
+    }
+    let lost = lost.join(",");
+    cluster.kill9(first_lost)?;
+    cluster.kill9(second_lost)?;
+    cluster.start(behind).await?;
+
+    let socket = cluster.admin_socket(behind)?;
+    let command = ["cluster", "recover", "--metadata", "--lost", &lost, "--accept-data-loss"];
+    let refusal = async |expected: &str| {
+        until("the recovery is refused", async || {
+            let refused = trilith(&socket, &command).await?;
+            ensure!(refused.status == Some(1) && refused.stderr.contains(expected), "{refused:?}");
+            Ok(())
+        })
+        .await
+    };
+    refusal("replicas of table moved, 1 newer table:").await?;
+    let exported = trilith(&cluster.endpoint(newcomer)?, &["export", "-", "-t", "moved"]).await?.success()?;
+    ensure!(exported.contains("moved"), "{exported}");
+    cluster.kill9(other)?;
+    refusal("does not respond either").await?;
+    cluster.start(other).await?;
+    refusal("replicas of table moved, 1 newer table:").await?;
+    scenario.log("the recovery names the tables, and they can be exported");
+
+    let command = [&command[..], &["--drop-changed-tables"]].concat();
+    until("the metadata is recovered", async || trilith(&socket, &command).await?.success()).await?;
+    ensure!(cluster.await_end(newcomer).await?.success(), "a node that the metadata has forgotten must exit");
+    ensure!(cluster.data(newcomer)?.join("retired").exists(), "it has not kept its data");
+    let client = cluster.client()?;
+    let tables = client.admin().with_deadline(TIMEOUT).list_tables(ListTablesRequest {}).await?.tables;
+    ensure!(tables.iter().map(|table| table.name.as_str()).eq(["kept"]), "{tables:?}");
+    let item = client.table("kept").with_deadline(TIMEOUT).get("k").await?;
+    ensure!(item.is_some_and(|item| item.value == "kept"), "the other table has lost its item");
     cluster.finish()
 }

@@ -3613,6 +3613,10 @@ pub struct RecoverMetadataRequest {
     /// The UUIDs of all nodes that are lost for good.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub lost: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Drop the tables whose replicas have changed in a way that this node's metadata has missed. Otherwise
+    /// the call is rejected if there are any, and names them.
+    #[prost(bool, tag = "3")]
+    pub drop_changed_tables: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoverMetadataResponse {}
@@ -10991,6 +10995,9 @@ pub struct RegisterRequest {
     /// if all partitions keep their majority without it.
     #[prost(bytes = "bytes", tag = "5")]
     pub replaces: ::prost::bytes::Bytes,
+    /// The node has applied a map that lists it. If the metadata does not know it, then it was set back.
+    #[prost(bool, tag = "6")]
+    pub was_listed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterResponse {
@@ -11629,7 +11636,7 @@ pub struct EndDigestRequest {
 }
 /// Makes a surviving replica the only voter of its group, without a majority. Rejected if the Raft
 /// configuration has changed since.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BecomeOnlyVoterRequest {
     #[prost(uint64, tag = "1")]
     pub partition: u64,
@@ -11640,11 +11647,32 @@ pub struct BecomeOnlyVoterRequest {
     /// The node must have applied this revision of the map, from which on it rejects the lost nodes.
     #[prost(uint64, tag = "4")]
     pub map_revision: u64,
+    /// Only for the meta group: the names of tables that are dropped before it continues.
+    #[prost(string, repeated, tag = "5")]
+    pub dropped_tables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BecomeOnlyVoterResponse {
     #[prost(message, optional, tag = "1")]
     pub group: ::core::option::Option<GroupReport>,
+}
+/// Asks a node what it has, before the metadata is recovered.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InventoryRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InventoryResponse {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node: ::prost::bytes::Bytes,
+    /// Also the replicas that do not run, and those that a split in a log will create. These have only their ids,
+    /// and the second kind has the descriptor of its parent.
+    #[prost(message, repeated, tag = "2")]
+    pub replicas: ::prost::alloc::vec::Vec<GroupReport>,
+    /// The revision of a map that is at least as new as the last change of its replicas.
+    #[prost(uint64, tag = "3")]
+    pub map_revision: u64,
+    /// The other nodes that it knows, with their ids and peer addresses.
+    #[prost(message, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeEntry>,
 }
 /// Requests the metrics of the called node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -61,7 +61,8 @@ impl Nodes {
         }
         let own = cluster.to_bytes().to_vec().into();
         let known = state.map().nodes.get(&node);
-        if known.is_some_and(|known| known.state == NodeState::Removed) {
+        // A node that the metadata has forgotten would destroy its replicas, and others may list them.
+        if known.map_or(request.was_listed, |known| known.state == NodeState::Removed) {
             return Ok(RegisterResponse { cluster: own, removed: true, ..RegisterResponse::default() });
         }
         if let Some(damage) = request.damage {

@@ -4,7 +4,7 @@
 //! ```text
 //! DIR/
 //!   identity.yaml    format, node id, cluster id (once it belongs to one), addresses of other nodes,
-//!                    lost nodes, cluster version, and what is left to do for `--create`
+//!                    lost nodes, cluster version, map revision, and what is left to do for `--create`
 //!   settings.yaml    a copy of the cluster settings
 //!   data-key         the key of the databases, encrypted with the key of the user
 //!   lock             locked while the node runs; contains the last time at which it ran
@@ -29,7 +29,7 @@ use std::thread::JoinHandle;
 
 use encryption::{Cipher, KeyError, OpenedKey, UserKeys};
 use parking_lot::Mutex;
-use placement::{ClusterId, NodeId};
+use placement::{ClusterId, NodeId, Revision};
 use rustix::fs::OFlags;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
@@ -139,6 +139,9 @@ pub struct Identity {
     /// The highest cluster version that the node has seen; 0: none yet. A release that does not support it
     /// must not open the databases.
     pub cluster_version: u32,
+    /// The revision of a map that lists this node, and is at least as new as the last change of its replicas.
+    /// 0: there was none yet. It shows that the metadata was set back.
+    pub map_revision: Revision,
 }
 
 /// The stage of the change to a new id.
@@ -191,6 +194,8 @@ struct IdentityFile {
     replacement: Option<Replacement>,
     #[serde(default)]
     cluster_version: u32,
+    #[serde(default)]
+    map_revision: u64,
 }
 
 /// Checks that a node can start with `--create`: the folder belongs to a node already, or is empty.
@@ -352,6 +357,7 @@ impl DataFolder {
             default_table: stored.default_table,
             replacement: stored.replacement,
             cluster_version: stored.cluster_version,
+            map_revision: Revision(stored.map_revision),
         }))
     }
 
@@ -381,6 +387,7 @@ impl DataFolder {
             default_table: identity.default_table,
             replacement: identity.replacement,
             cluster_version: identity.cluster_version,
+            map_revision: identity.map_revision.0,
         };
         self.replace(IDENTITY, serde_yaml::to_string(&stored))
     }
@@ -501,6 +508,7 @@ mod tests {
             is_creating_cluster: true,
             granted_lease_ms: 400,
             lost_nodes: BTreeSet::from([NodeId(Uuid::from_u128(4))]),
+            map_revision: Revision(7),
             default_table: Some(DefaultTable::SingleReplica),
             replacement: Some(Replacement::Requested { successor: Uuid::from_u128(5) }),
             cluster_version: SUPPORTED_CLUSTER_VERSION,

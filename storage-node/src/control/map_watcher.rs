@@ -7,12 +7,14 @@ use placement::{ClusterId, NodeId, PartitionId, Revision};
 use proto::v1::{WatchMapRequest, WatchMapResponse};
 use state_machine::meta::{MapCache, MetaState};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
+use super::identity::{DataFolder, Identity};
 use super::meta_client::MetaClient;
 use crate::raft::Groups;
 use crate::raft::network::rpc;
 use crate::router::MapRefresh;
-use crate::seams::{fatal, runtime};
+use crate::seams::{fatal, runtime, threads};
 
 /// The watch is restarted if the metadata leader sends nothing for this long. It sends at least one
 /// message per second.
@@ -32,6 +34,9 @@ pub struct MapWatcher {
     pub map: watch::Sender<Arc<MapCache>>,
     /// Requests for a refresh of the map.
     pub map_refresh: Arc<MapRefresh>,
+    pub folder: Arc<DataFolder>,
+    /// Cancelled when this node no longer belongs to the cluster.
+    pub removed: CancellationToken,
 }
 
 /// The reason why a watch has ended.
@@ -168,11 +173,22 @@ impl MapWatcher {
     /// Creates and destroys replicas when the map changes.
     async fn update_replicas(&self) {
         let mut changes = self.map.subscribe();
+        let mut recorded = None;
         loop {
             let map = changes.borrow_and_update().clone();
-            if map.revision() > Revision(0)
-                && let Err(error) = self.groups.apply_map(&map).await
-            {
+            if !map.map().nodes.contains_key(&self.node) {
+                self.leave_if_forgotten(map.revision());
+                // Such a map must not destroy replicas, and cannot create any.
+                match changes.changed().await {
+                    Ok(()) => continue,
+                    Err(_) => return,
+                }
+            }
+            let replicas: Vec<_> = map.replicas_on(self.node).map(|(_, replica)| replica.id).collect();
+            if recorded.as_ref() != Some(&replicas) && self.record_revision(map.revision()).await {
+                recorded = Some(replicas);
+            }
+            if let Err(error) = self.groups.apply_map(&map).await {
                 if error.is_damage() {
                     tokio::time::sleep(DAMAGE_RETRY_INTERVAL).await;
                     continue;
@@ -188,6 +204,25 @@ impl MapWatcher {
                 () = self.groups.wait_for_work() => {}
             }
         }
+    }
+
+    /// The metadata keeps removed nodes too. So if a later map lacks this node, it was set back to before the node
+    /// joined.
+    fn leave_if_forgotten(&self, without_this_node: Revision) {
+        let Ok(Some(identity)) = self.folder.identity() else { return };
+        if Revision(0) < identity.map_revision && identity.map_revision <= without_this_node {
+            tracing::error!("the metadata was set back to a time before this node joined");
+            self.removed.cancel();
+        }
+    }
+
+    /// Returns whether the revision is stored. A full disk must not prevent that replicas are destroyed.
+    async fn record_revision(&self, revision: Revision) -> bool {
+        let folder = Arc::clone(&self.folder);
+        let raise =
+            move |identity: &mut Identity| identity.map_revision = revision.max(identity.map_revision);
+        let stored = threads::blocking(move || folder.change_identity(raise)).await;
+        stored.inspect_err(|error| tracing::warn!(%error, "cannot store the revision of the map")).is_ok()
     }
 }
 

@@ -47,6 +47,17 @@ impl NodeCalls {
         decode(C::NAME, self.send(node, C::NAME, request.encode_to_vec().into(), timeout).await?)
     }
 
+    /// The same for another node that the map of this one may not list.
+    pub async fn call_at<C: NodeCall>(
+        &self,
+        node: NodeId,
+        address: &str,
+        request: &C,
+        timeout: Duration,
+    ) -> Result<C::Response, Failure> {
+        decode(C::NAME, self.send_to(node, address, C::NAME, request.encode_to_vec().into(), timeout).await?)
+    }
+
     async fn send(
         &self,
         node: NodeId,
@@ -59,14 +70,22 @@ impl NodeCalls {
             let is_late = |_| Failure::new(Reason::Incomplete, "this node did not respond in time");
             return tokio::time::timeout(timeout, call).await.map_err(is_late)?;
         }
-        let unreachable = |why: &dyn std::fmt::Debug| {
-            Failure::new(Reason::NodeUnreachable, format!("node {node} does not respond: {why:?}"))
-        };
         let address = self.meta_client.peer_address(node);
-        let address = address.ok_or_else(|| unreachable(&"its address is unknown"))?;
-        let call = self.meta_client.call_at(&address, name, request, timeout).await;
+        let address = address.ok_or_else(|| unreachable(node, &"its address is unknown"))?;
+        self.send_to(node, &address, name, request, timeout).await
+    }
+
+    async fn send_to(
+        &self,
+        node: NodeId,
+        address: &str,
+        name: &str,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Failure> {
+        let call = self.meta_client.call_at(address, name, request, timeout).await;
         let response = call.map_err(|error| match error {
-            CallError::NotSent(why) => unreachable(&why),
+            CallError::NotSent(why) => unreachable(node, &why),
             CallError::Status(status) => Failure::new(
                 Reason::Incomplete,
                 format!("node {node} does not respond: {}", status.message()),
@@ -96,6 +115,10 @@ pub fn decode<A: Message + Default>(name: &str, response: Bytes) -> Result<A, Fa
 pub fn unknown_call(name: &str) -> Failure {
     let message = format!("this node runs an older release that does not support the call {name}");
     Failure::new(Reason::NotSupported, message)
+}
+
+fn unreachable(node: NodeId, why: &dyn std::fmt::Debug) -> Failure {
+    Failure::new(Reason::NodeUnreachable, format!("node {node} does not respond: {why:?}"))
 }
 
 #[cfg(test)]

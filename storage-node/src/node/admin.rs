@@ -168,9 +168,7 @@ impl CalledNode<'_> {
         self,
         call: v1::RecoverMetadataRequest,
     ) -> Result<v1::RecoverMetadataResponse, Failure> {
-        let Member { cluster, node, router, meta_client, .. } = &*self.member?;
-        MetaRecovery { cluster: *cluster, node: *node, router, meta_client, folder: &self.node.folder }
-            .run(call)
-            .await
+        let Member { cluster, groups, node_calls, .. } = &*self.member?;
+        MetaRecovery { cluster: *cluster, groups, node_calls, folder: &self.node.folder }.run(call).await
     }
 }

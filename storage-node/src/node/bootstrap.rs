@@ -85,6 +85,7 @@ impl Node {
             default_table,
             replacement: None,
             cluster_version: 0,
+            map_revision: Revision(0),
         };
         self.folder.write_identity(&identity).map_err(folder_failed)?;
         Ok(identity)

@@ -11,12 +11,14 @@ use proto::v1::{self, ClockResponse, ListSlowOperationsResponse, TransferLeaders
 use super::LEADER_TRANSFER_TIMEOUT;
 use crate::admin::compaction::Compactor;
 use crate::backup::Saver;
+use crate::control::identity::DataFolder;
 use crate::control::node_calls::{Dispatch, NodeCall, RunningCall, handle};
 use crate::control::node_clock::NodeClock;
 use crate::observability::history::History;
 use crate::observability::slow::SlowOperations;
 use crate::pub_sub::{Channels, CommittedMessages};
 use crate::raft::Groups;
+use crate::repair::meta_recovery;
 use crate::repair::scrub::NodeScrub;
 use crate::scripts::Scripts;
 
@@ -30,6 +32,7 @@ pub struct Handlers {
     pub committed_messages: Arc<CommittedMessages>,
     pub client_list: Arc<ClientList>,
     pub groups: Arc<Groups>,
+    pub folder: Arc<DataFolder>,
     pub saver: Arc<Saver>,
     pub compactor: Compactor,
     pub scrub: NodeScrub,
@@ -76,6 +79,7 @@ node_calls! {
         Ok(())
     };
     BecomeOnlyVoterRequest -> v1::BecomeOnlyVoterResponse: |node, call| node.groups.become_only_voter(call).await;
+    InventoryRequest -> v1::InventoryResponse: |node, _| meta_recovery::inventory(&node.groups, &node.folder).await;
     MetricsRequest -> v1::MetricsResponse: |node, call| Ok(node.history.read(call).await);
     ListSlowOperationsRequest -> ListSlowOperationsResponse:
         |node, _| Ok(ListSlowOperationsResponse { operations: node.slow.recent(), missing_nodes: Vec::new() });

@@ -312,6 +312,7 @@ impl Member {
             channels: Arc::clone(&node.channels),
             client_list: Arc::clone(&node.client_list),
             groups: Arc::clone(&groups),
+            folder: Arc::clone(&node.folder),
             saver: Arc::clone(&saver),
             clocks: clocks.clone(),
             compactor: Compactor::new(engine, Arc::clone(&node.disk)),

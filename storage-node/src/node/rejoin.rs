@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use placement::NodeId;
+use placement::{NodeId, Revision};
 use proto::v1::{DamageReport, Failure, RegisterRequest};
 use proto::{convert, failure};
 
@@ -172,6 +172,7 @@ impl Node {
             node: NodeId(successor),
             is_creating_cluster: false,
             replacement: Some(Replacement::Permitted { predecessor: identity.node.0 }),
+            map_revision: Revision(0),
             ..identity
         })?;
         Ok(String::new())

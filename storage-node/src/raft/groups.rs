@@ -59,6 +59,7 @@ mod damaged;
 mod destruction;
 mod handover;
 mod initialization;
+mod inventory;
 mod merge;
 mod outdated;
 mod recovery;

@@ -125,6 +125,24 @@ impl LogStore {
         Ok(())
     }
 
+    /// The entries from an index on that the log has now.
+    pub fn entries_from(&self, first: u64) -> impl Stream<Item = io::Result<Entry>> + use<> {
+        let positions = self.log.positions();
+        let after = |id: Option<LogId>| id.map_or(0, |id| id.index() + 1);
+        self.entries(first.max(after(positions.purged))..after(positions.last))
+    }
+
+    /// Reads at most [`READ_BYTES`] at a time.
+    fn entries(&self, indexes: Range<u64>) -> impl Stream<Item = io::Result<Entry>> + use<> {
+        let steps = stream::try_unfold((Arc::clone(&self.log), indexes), |(log, rest)| async move {
+            let entries = log.read(rest.clone(), READ_BYTES).await?;
+            let next = entries.last().map(|entry| entry.log_id.index() + 1..rest.end);
+            let entries = stream::iter(entries.into_iter().map(Ok));
+            Ok::<_, io::Error>(next.map(|next| (entries, (log, next))))
+        });
+        steps.try_flatten()
+    }
+
     /// Whether the log has never had an entry.
     pub fn is_empty(&self) -> bool {
         self.log.positions().last.is_none()
@@ -183,14 +201,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let rest = (self.log.clone(), indexes(&range));
-        let steps = stream::try_unfold(rest, |(log, rest)| async move {
-            let entries = log.read(rest.clone(), READ_BYTES).await?;
-            let next = entries.last().map(|entry| entry.log_id.index() + 1..rest.end);
-            let entries = stream::iter(entries.into_iter().map(without_commands).map(Ok));
-            Ok::<_, io::Error>(next.map(|next| (entries, (log, next))))
-        });
-        Box::pin(steps.try_flatten())
+        Box::pin(self.entries(indexes(&range)).map_ok(without_commands))
     }
 
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(

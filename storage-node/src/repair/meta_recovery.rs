@@ -1,38 +1,43 @@
 //! The recovery of the meta group, when the majority of its replicas is lost for good.
 //!
 //! ```text
-//!   check the other nodes ─▶ store the lost nodes ─▶ this replica becomes the only voter
+//!   ask all nodes ─▶ find the changes that were missed ─▶ store the lost nodes ─▶ this replica becomes the only voter
 //! ```
 //!
 //! The scheduler then corrects the record of the meta group's replicas. Each step can be repeated after
 //! a crash.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use placement::{ClusterId, NodeId, NodeState, Partition, PartitionId};
+use placement::{ClusterId, NodeId, NodeState, PartitionId};
+use proto::convert;
 use proto::failure::{self, rejected};
 use proto::v1::{
-    BecomeOnlyVoterRequest, Failure, GroupReport, GroupStatusRequest, GroupStatusResponse, Reason,
-    RecoverMetadataRequest, RecoverMetadataResponse,
+    Addresses, BecomeOnlyVoterRequest, Failure, GroupReport, InventoryRequest, InventoryResponse, NodeEntry,
+    Reason, RecoverMetadataRequest, RecoverMetadataResponse,
 };
 use state_machine::meta::MetaState;
+use state_machine::meta::missed_changes::changed_tables;
+use units::counted;
 
-use crate::control::identity::DataFolder;
-use crate::control::meta_client::MetaClient;
-use crate::raft::network::rpc;
-use crate::router::Router;
+use crate::control::identity::{DataFolder, KnownNode};
+use crate::control::node_calls::NodeCalls;
+use crate::raft::Groups;
 
 /// A node that does not respond within this time counts as lost.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The nodes that respond, including this one.
+type Survivors = BTreeMap<NodeId, InventoryResponse>;
 
 /// The parts of the surviving node.
 pub struct MetaRecovery<'a> {
     pub cluster: ClusterId,
-    pub node: NodeId,
-    pub router: &'a Router,
-    pub meta_client: &'a MetaClient,
+    pub groups: &'a Arc<Groups>,
+    pub node_calls: &'a NodeCalls,
     pub folder: &'a DataFolder,
 }
 
@@ -45,38 +50,32 @@ impl MetaRecovery<'_> {
         let lost = request.lost.iter().map(|node| NodeId::from_bytes(node)).collect::<Option<BTreeSet<_>>>();
         let lost =
             lost.ok_or_else(|| failure::invalid("the id of a lost node must be a UUID of 16 bytes"))?;
-        if lost.is_empty() || lost.contains(&self.node) {
+        if lost.is_empty() || lost.contains(&self.groups.node()) {
             return Err(failure::invalid("name the lost nodes, and call a node that has survived"));
         }
         let no_replica = || rejected("this node has no metadata: call another node that has survived");
-        let group = self.router.groups().get(PartitionId::META).ok_or_else(no_replica)?;
-        let state = group.applied().meta().borrow().clone();
-        let state = state.ok_or_else(no_replica)?;
+        let group = self.groups.get(PartitionId::META).ok_or_else(no_replica)?;
         let own = group.confirmed_report().await;
+        let state = self.groups.meta_state_after_log(&group).await.map_err(internal)?;
+        state.cluster().ok_or_else(no_replica)?;
         let is_alone = own.voters == [own.replica] && !own.joint;
+        let mut dropped_tables = Vec::new();
         if !is_alone {
-            let survives = |voter: &&u64| {
-                let mut replicas = state.meta().replicas.iter();
-                replicas.any(|replica| replica.id.0 == **voter && !lost.contains(&replica.node))
-            };
-            if own.is_leader || own.voters.iter().filter(survives).count() * 2 > own.voters.len() {
-                return Err(rejected("the metadata has a majority without these nodes: wait for its leader"));
-            }
-            let survivors = self.check_others(&state, &lost, (own.last_term, own.last_index)).await?;
-            for node in survivors {
-                self.check_partitions(&state, node).await?;
-            }
+            check_majority_is_lost(&state, &own, &lost)?;
+            let survivors = self.find_survivors(&state).await?;
+            check_survivors(&state, &own, &lost, &survivors)?;
+            dropped_tables = tables_to_drop(&state, &survivors, request.drop_changed_tables)?;
         }
-        let stored = self.folder.change_identity(|identity| identity.lost_nodes.extend(&lost));
-        stored.map_err(|error| failure::internal(error.to_string()))?;
-        self.router.peers().removed_nodes().add(lost);
+        self.folder.change_identity(|identity| identity.lost_nodes.extend(&lost)).map_err(internal)?;
+        self.groups.peers().removed_nodes().add(lost);
         let request = BecomeOnlyVoterRequest {
             partition: PartitionId::META.0,
             replica: own.replica,
             configuration: own.configuration,
             map_revision: 0,
+            dropped_tables,
         };
-        let recovered = self.router.groups().become_only_voter(request).await?;
+        let recovered = self.groups.become_only_voter(request).await?;
         match recovered.group {
             Some(group) if group.is_leader => Ok(RecoverMetadataResponse {}),
             _ => Err(Failure::new(
@@ -86,125 +85,121 @@ impl MetaRecovery<'_> {
         }
     }
 
-    /// Checks that no lost node responds, and that no other replica of the meta group has a longer log. Returns
-    /// the other nodes that respond. Any of them can have got a replica of the meta group that `state` does not list.
-    async fn check_others(
-        &self,
-        state: &MetaState,
-        lost: &BTreeSet<NodeId>,
-        own_log: (u64, u64),
-    ) -> Result<Vec<NodeId>, Failure> {
-        let members = state.map().nodes.values().filter(|node| node.state != NodeState::Removed);
-        let others: BTreeSet<NodeId> = members
-            .map(|node| node.id)
-            .chain(lost.iter().copied())
-            .filter(|node| *node != self.node)
-            .collect();
-        let is_holder = |node| state.meta().replicas.iter().any(|replica| replica.node == node);
-        let calls = others
-            .into_iter()
-            .map(|node| async move { (node, self.status(state, node, PartitionId::META).await) });
-        let mut survivors = Vec::new();
-        for (node, response) in join_all(calls).await {
-            let name = state.name_of(node);
-            match response {
-                Some(_) if lost.contains(&node) => {
-                    return Err(rejected(format!("{name} responds, so it is not lost")));
-                }
-                None if is_holder(node) && !lost.contains(&node) => {
-                    return Err(rejected(format!(
-                        "{name} does not respond either, and may have newer metadata: wait for it, or name it as lost too"
-                    )));
-                }
-                Some(GroupStatusResponse { group: Some(group), .. })
-                    if (group.last_term, group.last_index) > own_log =>
-                {
-                    return Err(rejected(format!(
-                        "{name} has newer metadata: run the command with its address"
-                    )));
-                }
-                Some(_) => survivors.push(node),
-                None => {}
+    /// Asks the nodes in `state`, and all that one of them knows: it may have missed new nodes and addresses.
+    async fn find_survivors(&self, state: &MetaState) -> Result<Survivors, Failure> {
+        let own = inventory(self.groups, self.folder).await?;
+        let mut survivors = Survivors::from([(self.groups.node(), own)]);
+        let members = state.map().nodes.keys().filter_map(|node| state.node_entry(*node));
+        let members: Vec<NodeEntry> = members.collect();
+        let mut tried = BTreeSet::new();
+        loop {
+            let known = members.iter().chain(survivors.values().flat_map(|survivor| &survivor.nodes));
+            let known = known
+                .filter_map(|entry| Some((NodeId::from_bytes(&entry.node)?, entry.addresses.clone()?.peer)));
+            let is_open = |node: &NodeId| !survivors.contains_key(node) && !is_removed(state, *node);
+            let next = known.filter(|candidate| is_open(&candidate.0) && tried.insert(candidate.clone()));
+            let calls: Vec<_> = next.map(|(node, address)| self.inventory_at(node, address)).collect();
+            if calls.is_empty() {
+                return Ok(survivors);
             }
+            survivors.extend(join_all(calls).await.into_iter().flatten());
         }
-        Ok(survivors)
     }
 
-    /// Checks that `state` knows the replicas of a node. The node would destroy all others after the recovery.
-    async fn check_partitions(&self, state: &MetaState, node: NodeId) -> Result<(), Failure> {
-        let reshaping = state.reshaping();
-        for listed in state.map().partitions.values().filter(|listed| !reshaping.contains(&listed.id)) {
-            let Some(status) = self.status(state, node, listed.id).await else { return Ok(()) };
-            if has_missed_change(listed, node, status.group.as_ref()) {
-                return Err(rejected(format!(
-                    "the metadata of this node has missed a move, split or merge of partition {}, so a recovery would \
-                     delete data on {}: export the tables while the other nodes run, or restore a backup",
-                    listed.id,
-                    state.name_of(node)
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// The state of another node's replica; none: the node does not respond. Its address comes from the metadata,
-    /// because this node may have no partition map.
-    async fn status(
-        &self,
-        state: &MetaState,
-        node: NodeId,
-        group: PartitionId,
-    ) -> Option<GroupStatusResponse> {
-        let address = state.node_details(node)?.addresses.peer.clone();
-        let ask = async {
-            let channel = self.meta_client.channel(&address).await.ok()?;
-            let request = GroupStatusRequest { group: group.0 };
-            Some(rpc::client(channel).group_status(request).await.ok()?.into_inner())
-        };
-        tokio::time::timeout(STATUS_TIMEOUT, ask).await.ok()?
+    /// None: the node does not respond, or another one has its address now.
+    async fn inventory_at(&self, node: NodeId, address: String) -> Option<(NodeId, InventoryResponse)> {
+        let call = self.node_calls.call_at(node, &address, &InventoryRequest {}, INVENTORY_TIMEOUT);
+        // The timeout of the call does not include the connection.
+        let found = tokio::time::timeout(INVENTORY_TIMEOUT, call).await.ok()?.ok()?;
+        (found.node == convert::node_bytes(node)).then_some((node, found))
     }
 }
 
-/// Whether the replica that a node has of a partition, or lacks, shows a later layout than the listed one.
-fn has_missed_change(listed: &Partition, node: NodeId, found: Option<&GroupReport>) -> bool {
-    let Some(found) = found else {
-        // The only replica has moved, and would be created again without its data.
-        return matches!(&listed.replicas[..], [only] if only.node == node);
+/// What this node has and knows.
+pub async fn inventory(groups: &Groups, folder: &DataFolder) -> Result<InventoryResponse, Failure> {
+    let replicas = groups.inventory().await.map_err(internal)?;
+    let identity =
+        folder.identity().map_err(internal)?.ok_or_else(|| rejected("this node has no cluster"))?;
+    let entry = |known: KnownNode| NodeEntry {
+        node: convert::node_bytes(NodeId(known.node)),
+        addresses: Some(Addresses { peer: known.peer, ..Addresses::default() }),
+        ..NodeEntry::default()
     };
-    let is_new_replica = listed.replicas.iter().all(|replica| replica.id.0 < found.replica);
-    is_new_replica || found.descriptor.is_some_and(|owned| owned.epoch > listed.epoch.0)
+    Ok(InventoryResponse {
+        node: convert::node_bytes(identity.node),
+        replicas,
+        map_revision: identity.map_revision.0,
+        nodes: identity.known_nodes.into_iter().map(entry).collect(),
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use placement::{Bucket, BucketRange, Epoch, Replica, ReplicaId, Role, TableId};
-    use proto::v1::Descriptor;
-
-    use super::*;
-
-    #[test]
-    fn a_later_replica_or_epoch_shows_a_missed_change() {
-        let [first, second] = [1, 2].map(|byte| NodeId::from_bytes(&[byte; 16]).unwrap());
-        let listed = Partition {
-            id: PartitionId(1),
-            table: TableId(1),
-            buckets: BucketRange { first: Bucket(0), last: Bucket(63) },
-            epoch: Epoch(2),
-            replicas: vec![Replica { id: ReplicaId(7), node: first, role: Role::Voter }],
-        };
-        let report = |replica, epoch| {
-            let descriptor = Some(Descriptor { epoch, ..Descriptor::default() });
-            Some(GroupReport { replica, descriptor, ..GroupReport::default() })
-        };
-        for (node, found, has_missed, case) in [
-            (first, report(7, 2), false, "nothing has changed"),
-            (second, None, false, "the node never had a replica"),
-            (second, report(6, 1), false, "an earlier replica is not destroyed yet"),
-            (first, report(7, 3), true, "the partition was split"),
-            (second, report(8, 2), true, "the replica has moved to this node"),
-            (first, None, true, "the replica has moved to a node that the metadata may not know"),
-        ] {
-            assert_eq!(has_missed_change(&listed, node, found.as_ref()), has_missed, "{case}");
-        }
+fn check_majority_is_lost(
+    state: &MetaState,
+    own: &GroupReport,
+    lost: &BTreeSet<NodeId>,
+) -> Result<(), Failure> {
+    let survives = |voter: &&u64| {
+        let mut replicas = state.meta().replicas.iter();
+        replicas.any(|replica| replica.id.0 == **voter && !lost.contains(&replica.node))
+    };
+    if own.is_leader || own.voters.iter().filter(survives).count() * 2 > own.voters.len() {
+        return Err(rejected("the metadata has a majority without these nodes: wait for its leader"));
     }
+    Ok(())
+}
+
+/// Checks that exactly the lost nodes do not respond, and that no other replica of the meta group has a longer log.
+fn check_survivors(
+    state: &MetaState,
+    own: &GroupReport,
+    lost: &BTreeSet<NodeId>,
+    survivors: &Survivors,
+) -> Result<(), Failure> {
+    if let Some(node) = lost.iter().find(|node| survivors.contains_key(node)) {
+        return Err(rejected(format!("{} responds, so it is not lost", state.name_of(*node))));
+    }
+    let is_silent = |node: &&NodeId| !survivors.contains_key(node) && !lost.contains(node);
+    if let Some(node) = state.map().nodes.keys().filter(is_silent).find(|node| !is_removed(state, **node)) {
+        return Err(rejected(format!(
+            "{} does not respond either, and may have newer metadata or replicas: wait for it, or name it as lost too",
+            state.name_of(*node)
+        )));
+    }
+    let is_newer = |found: &GroupReport| {
+        found.partition == PartitionId::META.0
+            && (found.last_term, found.last_index) > (own.last_term, own.last_index)
+    };
+    match survivors.iter().find(|(_, inventory)| inventory.replicas.iter().any(is_newer)) {
+        Some((node, _)) => Err(rejected(format!(
+            "{} has newer metadata: run the command with its address",
+            state.name_of(*node)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The names of the tables with missed changes. Fails if there are any, and they may not be dropped.
+fn tables_to_drop(state: &MetaState, survivors: &Survivors, may_drop: bool) -> Result<Vec<String>, Failure> {
+    let changed = changed_tables(state, survivors);
+    let known = changed.iter().filter_map(|table| state.map().tables.get(table));
+    let names: Vec<String> = known.map(|table| table.name.to_string()).collect();
+    if may_drop || changed.is_empty() {
+        return Ok(names);
+    }
+    let unknown = changed.len() - names.len();
+    let newer = (unknown > 0).then(|| counted(unknown, "newer table"));
+    let tables: Vec<String> = names.iter().map(|name| format!("table {name}")).chain(newer).collect();
+    Err(rejected(format!(
+        "the metadata of this node has missed changes of the replicas of {}: export their data while the other nodes \
+         run, and then repeat the command with --drop-changed-tables",
+        tables.join(", ")
+    )))
+}
+
+fn is_removed(state: &MetaState, node: NodeId) -> bool {
+    state.map().nodes.get(&node).is_some_and(|node| node.state == NodeState::Removed)
+}
+
+fn internal(error: impl std::error::Error) -> Failure {
+    failure::internal(error.to_string())
 }

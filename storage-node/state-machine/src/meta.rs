@@ -37,6 +37,7 @@ pub mod map_cache;
 mod membership;
 pub mod merges;
 pub mod meta_voters;
+pub mod missed_changes;
 pub mod move_records;
 pub mod moves;
 mod nodes;

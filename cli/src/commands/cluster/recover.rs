@@ -38,6 +38,7 @@ Without --accept-data-loss, this only shows the plan.";
 /// Continue without nodes that are lost for good, although partitions lost their majority.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the flags of a command line")]
 pub struct Recover {
     /// All nodes that are lost for good, by name or UUID. They can never return.
     #[arg(long, value_name = "NODES", value_delimiter = ',', required = true)]
@@ -54,6 +55,9 @@ pub struct Recover {
     /// First recover the metadata of the cluster, from the node at the first endpoint.
     #[arg(long, conflicts_with = "plan")]
     metadata: bool,
+    /// Drop the tables whose replicas have changed in a way that this metadata has missed.
+    #[arg(long, requires_all = ["metadata", "accept_data_loss"])]
+    drop_changed_tables: bool,
 }
 
 impl Recover {
@@ -102,7 +106,10 @@ impl Recover {
             out.show(|| text, || json!({"metadataFrom": address, "lost": lost}))?;
             return Ok(false);
         }
-        admin.recover_metadata(RecoverMetadataRequest { cluster: status.cluster, lost }).await?;
+        let drop_changed_tables = self.drop_changed_tables;
+        admin
+            .recover_metadata(RecoverMetadataRequest { cluster: status.cluster, lost, drop_changed_tables })
+            .await?;
         note(format_args!("the node at {address} is the metadata leader now"));
         Ok(true)
     }
@@ -244,6 +251,7 @@ mod tests {
             accept_data_loss: false,
             accept_empty: false,
             metadata: false,
+            drop_changed_tables: false,
         };
         let global = Arguments::try_parse_from(["trilith", "status", "--context", "shop"]).unwrap().global;
         let text = plan_text(&response, &[], 13_000, &recover.next_command(&response, &global));

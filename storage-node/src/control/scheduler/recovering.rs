@@ -52,6 +52,7 @@ impl Scheduler {
             replica: survivor.0,
             configuration: report.configuration,
             map_revision: revision.0,
+            dropped_tables: Vec::new(),
         };
         let called = self.node_calls.call(replica.node, &request, REQUEST_TIMEOUT).await;
         match called {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use placement::NodeState;
+use placement::{NodeState, Revision};
+use proto::v1::RegisterRequest;
 use tokio::sync::Notify;
 
 use super::Member;
@@ -36,6 +37,8 @@ impl Member {
             groups: Arc::clone(&self.groups),
             map: self.map.clone(),
             map_refresh,
+            folder: Arc::clone(&node.folder),
+            removed: node.removed.clone(),
         };
         tasks.spawn("map watcher", map_watcher.run());
         let reporter = Reporter {
@@ -215,7 +218,10 @@ impl Member {
     }
 
     async fn announce_once(&self, node: &Node) -> bool {
-        let request = join::registration(node.entry(self.node), self.cluster);
+        let Ok(Some(identity)) = node.folder.identity() else { return false };
+        let was_listed = identity.map_revision > Revision(0);
+        let request =
+            RegisterRequest { was_listed, ..join::registration(node.entry(self.node), self.cluster) };
         let result = if self.meta_client.is_leader() {
             self.admin.nodes.register(request).await
         } else {

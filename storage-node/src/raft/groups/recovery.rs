@@ -17,8 +17,8 @@ use placement::{PartitionId, Revision};
 use prost::Message as _;
 use proto::failure::{self, rejected};
 use proto::v1::{
-    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, Failure, MetaCommand, Reason,
-    SkipIds, SkipVersions, command, meta_command,
+    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, DropTable, Failure, MetaCommand,
+    Reason, SkipIds, SkipVersions, command, meta_command,
 };
 
 use super::split::CreationGuard;
@@ -81,7 +81,7 @@ impl Groups {
             return Err(rejected(format!("the replica of partition {id} is being destroyed")));
         }
         self.uninitialized.lock().remove(&id);
-        match self.restart_alone(&group, &log, record).await {
+        match self.restart_alone(&group, &log, record, &request.dropped_tables).await {
             Ok(()) => Ok(()),
             Err(GroupsError::Log(LogError::Closed)) => {
                 Err(Failure::new(Reason::Incomplete, "this node is shutting down"))
@@ -107,6 +107,7 @@ impl Groups {
         group: &Group,
         log: &LogStore,
         record: ReplicaRecord,
+        dropped_tables: &[String],
     ) -> Result<(), GroupsError> {
         tracing::warn!(
             partition = %group.group,
@@ -119,19 +120,24 @@ impl Groups {
         let location = ReplicaLocation { node: self.parts.node };
         let commands = (group.group != PartitionId::META
             || simulation::is_enabled(Rule::TimelinesAreSeparate))
-        .then(|| skip_lost_numbers(group.group, (self.parts.stamp)()));
+        .then(|| recovery_entry(group.group, (self.parts.stamp)(), dropped_tables));
         log.append_only_voter(group.replica, location, applied, commands).await?;
         self.start(record, self.restart_guard(self.parts.process_began)).await
     }
 }
 
-/// The entry after which a partition uses no version of a lost write, and the meta group no lost id.
-fn skip_lost_numbers(group: PartitionId, time_ms: u64) -> EntryData {
-    let command = Some(if group == PartitionId::META {
-        let skip = MetaCommand { command: Some(meta_command::Command::SkipIds(SkipIds {})) };
-        command::Command::Meta(skip.encode_to_vec().into())
+/// The entry after which a partition uses no version of a lost write, and the meta group no lost id. The tables
+/// are dropped in the same entry, so no node gets a map with their outdated replicas.
+fn recovery_entry(group: PartitionId, time_ms: u64, dropped_tables: &[String]) -> EntryData {
+    let commands = if group == PartitionId::META {
+        let drop_table = |name: &String| meta_command::Command::DropTable(DropTable { name: name.clone() });
+        let commands =
+            dropped_tables.iter().map(drop_table).chain([meta_command::Command::SkipIds(SkipIds {})]);
+        let encoded = commands.map(|command| MetaCommand { command: Some(command) }.encode_to_vec());
+        encoded.map(|command| command::Command::Meta(command.into())).collect()
     } else {
-        command::Command::SkipVersions(SkipVersions { time_ms })
-    });
-    EntryData(CommandBatch { clock_ms: 0, commands: vec![Command { command }] }.encode_to_vec().into())
+        vec![command::Command::SkipVersions(SkipVersions { time_ms })]
+    };
+    let commands = commands.into_iter().map(|command| Command { command: Some(command) }).collect();
+    EntryData(CommandBatch { clock_ms: 0, commands }.encode_to_vec().into())
 }

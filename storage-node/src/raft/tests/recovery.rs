@@ -87,6 +87,7 @@ fn request(host: &Host) -> BecomeOnlyVoterRequest {
         replica: report.replica,
         configuration: report.configuration,
         map_revision: REMOVAL.0,
+        dropped_tables: Vec::new(),
     }
 }
 
@@ -107,12 +108,12 @@ async fn the_surviving_replica_keeps_its_whole_log_and_ignores_the_others() {
     let mut world = lose_two_nodes().await;
     let host = &world.hosts[SURVIVOR];
     let first = request(host);
-    let early = host.groups.become_only_voter(first).await.unwrap_err();
+    let early = host.groups.become_only_voter(first.clone()).await.unwrap_err();
     assert!(early.message.contains("does not have revision 100"), "{}", early.message);
     assert!(host.value("unconfirmed").is_none());
 
     remove_others(host);
-    host.groups.become_only_voter(first).await.unwrap();
+    host.groups.become_only_voter(first.clone()).await.unwrap();
     await_sole_leader(host).await;
     eventually("the entry is applied", || host.value("unconfirmed").is_some()).await;
     world.write(PARENT, "after", "3").await;
@@ -146,9 +147,9 @@ async fn a_delayed_request_does_not_remove_new_replicas() {
     let host = &world.hosts[SURVIVOR];
     remove_others(host);
     let first = request(host);
-    host.groups.become_only_voter(first).await.unwrap();
+    host.groups.become_only_voter(first.clone()).await.unwrap();
     world.leader(PARENT).await.add_learner(ReplicaId(99), node_id(4), None).await.unwrap();
-    let delayed = host.groups.become_only_voter(first).await.unwrap_err();
+    let delayed = host.groups.become_only_voter(first.clone()).await.unwrap_err();
     assert!(delayed.message.contains("has changed"), "{}", delayed.message);
     assert_eq!(group_of(host).report().learners, [99]);
     let other = BecomeOnlyVoterRequest { replica: 98, ..first };
