@@ -51,7 +51,7 @@ pub enum GroupRecord {
     Membership = 2,
     /// What the group owns.
     Descriptor = 3,
-    /// A client's session. The client id follows in the key, and for a large response also its write.
+    /// A client's session. The client id follows in the key, and for a single response also its write.
     Session = 4,
     /// The settings of the table, as the group received them.
     Settings = 5,
@@ -396,7 +396,7 @@ pub fn session(group: PartitionId, client: &[u8; 16]) -> Bytes {
     out.freeze()
 }
 
-/// The record of a large response in a session. It follows the record of the session.
+/// The record of a single response in a session. It follows the record of the session.
 pub fn session_response(group: PartitionId, client: &[u8; 16], (sequence, batch_index): (u64, u32)) -> Bytes {
     let mut out = BytesMut::from(session(group, client).as_ref());
     out.put_u64(sequence);
@@ -404,12 +404,12 @@ pub fn session_response(group: PartitionId, client: &[u8; 16], (sequence, batch_
     out.freeze()
 }
 
-/// The client in the key of a session or of a large response.
+/// The client in the key of a session or of a response.
 pub fn session_client(key: &[u8]) -> Option<[u8; 16]> {
     key.get(PREFIX_BYTES + 9..)?.first_chunk().copied()
 }
 
-/// The sequence number and the batch index in the key of a large response. None: it is the key of a session.
+/// The sequence number and the batch index in the key of a response. None: it is the key of a session.
 pub fn session_write(key: &[u8]) -> Option<(u64, u32)> {
     let (sequence, batch_index) = key.get(PREFIX_BYTES + 9 + 16..)?.split_first_chunk()?;
     Some((u64::from_be_bytes(*sequence), u32::from_be_bytes(batch_index.try_into().ok()?)))

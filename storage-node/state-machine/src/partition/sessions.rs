@@ -13,8 +13,8 @@
 //! the response to a write of the other. So a write is rejected if its fingerprint shows that its
 //! sequence number belongs to another write.
 //!
-//! The record of a session is written again with each of its writes. So a large response has a record of
-//! its own, which is written once.
+//! The record of a session is written again with each of its writes. So it contains only the newest small
+//! responses. Each other one has a record of its own, which is written once.
 //!
 //! All sessions are in memory. If those of a node need too much, the leaders of its partitions drop
 //! the oldest ones of the users that have the most. They do so with a command, so that all replicas drop the same.
@@ -48,6 +48,8 @@ pub const MAX_RETRY_AGE_MS: u64 = 5 * 60 * 1000;
 const MAX_APPLIED_WRITES: usize = 4096;
 /// Larger responses are not stored, unless a node has numbered the write. A retry then gets an unknown outcome.
 pub(super) const MAX_RESPONSE_BYTES: usize = 1024;
+/// Limit on the responses in the record of a session. Those of a full batch of puts fit.
+const MAX_INLINE_BYTES: usize = 16 << 10;
 /// Limit on all responses of a session. A node acknowledges them with its next write.
 const MAX_SESSION_BYTES: usize = 24 << 20;
 /// The memory of a session and of each write in it, without the stored responses. Most of a session is the first
@@ -72,7 +74,7 @@ pub struct Sessions {
     by_client: HashMap<ClientId, ClientSession>,
     by_use: BTreeSet<(u64, ClientId)>,
     changed: HashSet<ClientId>,
-    /// The records of large responses whose sessions were dropped or merged since the last write batch.
+    /// The records of responses whose sessions were dropped or merged since the last write batch.
     obsolete_records: Vec<(ClientId, WriteId)>,
     memory: usize,
     /// For each user, when the most recent of its sessions was last used that was dropped early.
@@ -92,7 +94,7 @@ struct ClientSession {
     responses: BTreeMap<WriteId, (u32, Box<[u8]>)>,
     /// The fingerprints of applied writes whose responses were dropped.
     applied: BTreeMap<WriteId, u32>,
-    /// The large responses that have a record.
+    /// The responses that have a record of their own.
     records: BTreeSet<WriteId>,
     /// The approximate memory, when it was last written.
     memory: usize,
@@ -284,10 +286,10 @@ impl Sessions {
                 changes.delete(key);
                 continue;
             };
-            let large_bytes = session.write_large_responses(group, &client, changes);
+            let record_bytes = session.write_records(group, &client, changes);
             let encoded = session.encode();
             self.memory = self.memory.saturating_sub(session.memory);
-            session.memory = session.measure(encoded.len() + large_bytes);
+            session.memory = session.measure(encoded.len() + record_bytes);
             self.memory += session.memory;
             changes.put(key, encoded);
         }
@@ -439,26 +441,29 @@ impl ClientSession {
         self.enforce_limits(true);
     }
 
-    /// Writes the records of new large responses, and deletes those of dropped ones. Returns the size of all
-    /// large responses.
-    fn write_large_responses(
-        &mut self,
-        group: PartitionId,
-        client: &ClientId,
-        changes: &mut Changes,
-    ) -> usize {
+    /// Writes the records of the responses that do not fit into that of the session, and deletes those that are no
+    /// longer needed. Returns the size of all these responses.
+    ///
+    /// The result depends only on the responses, so all replicas store the same records.
+    fn write_records(&mut self, group: PartitionId, client: &ClientId, changes: &mut Changes) -> usize {
         let key = |write| keys::session_response(group, client, write);
         for dropped in self.records.extract_if(.., |write| !self.responses.contains_key(write)) {
             changes.delete(key(dropped));
         }
-        let mut bytes = 0;
-        for (write, (_, response)) in self.responses.iter().filter(|(_, (_, response))| is_large(response)) {
-            bytes += response.len();
-            if self.records.insert(*write) {
-                changes.put(key(*write), Bytes::copy_from_slice(response));
+        let mut small_bytes = 0;
+        let mut record_bytes = 0;
+        for (write, (_, response)) in self.responses.iter().rev() {
+            small_bytes += if is_large(response) { 0 } else { response.len() };
+            if is_large(response) || small_bytes > MAX_INLINE_BYTES {
+                record_bytes += response.len();
+                if self.records.insert(*write) {
+                    changes.put(key(*write), Bytes::copy_from_slice(response));
+                }
+            } else if !self.records.is_empty() && self.records.remove(write) {
+                changes.delete(key(*write));
             }
         }
-        bytes
+        record_bytes
     }
 
     fn encode(&self) -> Bytes {
@@ -471,7 +476,11 @@ impl ClientSession {
         let applied = self.applied.iter().map(|(write, fingerprint)| known(*write, *fingerprint, None));
         let answered = self.responses.iter();
         let answered = answered.map(|(write, (fingerprint, answer))| {
-            known(*write, *fingerprint, (!is_large(answer)).then(|| Bytes::copy_from_slice(answer)))
+            known(
+                *write,
+                *fingerprint,
+                (!self.records.contains(write)).then(|| Bytes::copy_from_slice(answer)),
+            )
         });
         let answers = applied.chain(answered).collect();
         let session = Session {

@@ -292,6 +292,37 @@ fn a_large_response_is_written_once_and_deleted_when_it_is_not_needed() {
 }
 
 #[test]
+fn a_write_does_not_store_all_responses_of_its_session_again() {
+    const WRITES: u64 = 2 * MAX_SESSION_RESPONSES as u64;
+    let reply = |sequence: u64| {
+        let replies = vec![vec![sequence as u8; MAX_RESPONSE_BYTES - 50].into()];
+        OperationResult::from(ExecuteResponse { replies, ..ExecuteResponse::default() })
+    };
+    let mut sessions = Sessions::default();
+    let mut records = BTreeMap::new();
+    let mut in_one_batch = Sessions::default();
+    for sequence in 1..=WRITES {
+        sessions.store(&write(sequence, 0), &reply(sequence), 1000);
+        in_one_batch.store(&write(sequence, 0), &reply(sequence), 1000);
+        let bytes = store(&mut sessions, &mut records);
+        assert!(bytes < 3 * MAX_INLINE_BYTES, "write {sequence} stores {bytes} bytes");
+    }
+    let mut of_other_replica = BTreeMap::new();
+    store(&mut in_one_batch, &mut of_other_replica);
+    assert!(records == of_other_replica, "the records depend on the batches of the apply");
+
+    let mut loaded = Sessions::default();
+    records.iter().for_each(|(key, value)| loaded.load(key, value).unwrap());
+    assert_eq!(loaded.usage(), sessions.usage());
+    for sequence in WRITES / 2 + 1..=WRITES {
+        assert_eq!(loaded.verdict(&write(sequence, 1), 1000), Verdict::AlreadyApplied(reply(sequence)));
+    }
+    loaded.store(&Retry { lowest_unacknowledged: WRITES, ..write(WRITES + 1, 0) }, &response(1), 1000);
+    store(&mut loaded, &mut records);
+    assert_eq!(records.len(), 1);
+}
+
+#[test]
 fn a_response_that_one_partition_has_dropped_is_stored_once_after_a_merge() {
     let mut kept = ClientSession::default();
     kept.responses.insert((1, 0), (7, [0; 2 * MAX_RESPONSE_BYTES].into()));
