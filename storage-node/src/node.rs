@@ -55,6 +55,7 @@ mod rewrites;
 mod script_caches;
 mod settings;
 mod status;
+mod storage_quotas;
 mod table_description;
 
 pub use admin::ReceivedCall;

@@ -21,6 +21,6 @@ pub(crate) mod observed;
 mod tests;
 
 pub use files::{StateFile, StateFiles};
-pub use options::{RocksStateOptions, compaction_headroom};
+pub use options::{MIN_BLOB_BYTES, RocksStateOptions, compaction_headroom};
 pub use read_cache::ReadCache;
 pub use rocks::RocksState;

@@ -1,18 +1,18 @@
 //! Tests the quotas of tables, and the flow control of large writes.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
 use futures::future::try_join_all;
 use proto::v1::problem::Kind;
-use proto::v1::{AlterTableRequest, Reason, TableOptions};
+use proto::v1::{AlterTableRequest, ListPartitionsRequest, Reason, TableOptions};
 use rand::RngExt as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use trilith_client::{Error, PutOptions, Table};
+use trilith_client::{Error, PutOptions, ScanOptions, Table, WatchOptions};
 
 fn random_value(bytes: usize) -> Bytes {
     let mut value = vec![0_u8; bytes];
@@ -82,6 +82,54 @@ async fn a_full_table_takes_writes_again_after_deletes_or_with_a_higher_quota() 
     cluster.finish()
 }
 
+/// The history and the read snapshots keep several times the quota.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_does_not_use_the_storage_quota() -> anyhow::Result<()> {
+    const QUOTA_BYTES: u64 = 8 << 20;
+    const VALUE_BYTES: usize = 2 << 10;
+    let _scenario = Scenario::start("storage quota beside a reader")?;
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    let quota = TableOptions { max_bytes: Some(QUOTA_BYTES), ..TableOptions::default() };
+    let table = table_with(&cluster, "limited", quota).await?;
+    table.watch(WatchOptions::default()).begin().await?;
+    let write = async |prefix: &str| {
+        let put = |number| {
+            table.put(format!("{prefix}-{number}"), random_value(VALUE_BYTES), PutOptions::default())
+        };
+        anyhow::Ok(try_join_all((0..(1 << 20) / VALUE_BYTES).map(put)).await.map(drop)?)
+    };
+    let file_bytes = async || {
+        let request = ListPartitionsRequest { table: "limited".to_owned() };
+        let partitions = cluster.client()?.admin().list_partitions(request).await?.partitions;
+        anyhow::Ok(partitions.iter().map(|partition| partition.approximate_bytes).sum::<u64>())
+    };
+    for _ in 0..2 * (QUOTA_BYTES >> 20) {
+        // A flush can count for a moment, before the table is measured.
+        until("the table takes writes", async || write("same").await).await?;
+        let snapshot = Some(Duration::from_mins(5));
+        let mut scan = table.scan(ScanOptions { limit: Some(1), snapshot, ..ScanOptions::default() });
+        scan.next_page().await.context("the scan has no page")??;
+    }
+    until("the files are larger than the quota", async || {
+        let bytes = file_bytes().await?;
+        ensure!(bytes > 2 * QUOTA_BYTES, "they have {bytes} bytes");
+        Ok(())
+    })
+    .await?;
+    until("the table takes writes", async || write("same").await).await?;
+
+    for round in 0..QUOTA_BYTES >> 20 {
+        // The last ones may be rejected.
+        let _ = write(&format!("new-{round}")).await;
+    }
+    until("new data counts", async || {
+        ensure!(has_problem(&cluster, Kind::StorageQuotaExceeded).await?, "the status has no problem");
+        write("same").await.err().context("writes are accepted")
+    })
+    .await?;
+    cluster.finish()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_are_slowed_to_the_rate_quota_and_can_still_delete() -> anyhow::Result<()> {
     const RATE: u32 = 30;
@@ -105,7 +153,7 @@ async fn clients_are_slowed_to_the_rate_quota_and_can_still_delete() -> anyhow::
 
     // With the quota, these would take 200 s.
     alter(&cluster, "slow", TableOptions { max_rate: Some(1), ..TableOptions::default() }).await?;
-    let impatient = table.clone().with_deadline(std::time::Duration::from_millis(500));
+    let impatient = table.clone().with_deadline(Duration::from_millis(500));
     until("a read is rejected", async || {
         let reads = try_join_all((0..20).map(|number| impatient.get(format!("key-{number}")))).await;
         let error = reads.err().context("all are accepted")?;

@@ -11116,6 +11116,9 @@ pub struct GroupReport {
     /// This replica is in contact with its leader, and keeps up with it.
     #[prost(bool, tag = "32")]
     pub is_current: bool,
+    /// The part of `approximate_bytes` that counts for a storage quota: all but what is kept only for readers.
+    #[prost(uint64, tag = "33")]
+    pub quota_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IndexReport {

@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use placement::{PartitionId, TableId};
+use placement::PartitionId;
 use state_machine::engine::StateEngine;
-use state_machine::keys;
 use state_machine::partition::sessions::SessionUsage;
 
 use crate::backup::Stores;
 use crate::config::MemoryBudget;
 use crate::raft::Group;
+use crate::raft::group::HistoryLimits;
 use crate::raft::groups::Groups;
 use crate::raft::log::Log;
 use crate::raft::raft_state_machine::is_damage;
@@ -30,12 +30,11 @@ const TABLE_SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
 const UNSAVED_DIVISOR: u64 = 4;
 /// On a nearly full disk, the histories may still grow by this part of the reserve. Each partition has the same share.
 const HISTORY_RESERVE_DIVISOR: u64 = 4;
+/// A history that only a watch has enabled may always have this size.
+const MIN_IMPLICIT_HISTORY_BYTES: u64 = 1 << 20;
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// This part of the memory for client sessions stays free for those that begin until the next check.
 const NEW_SESSION_DIVISOR: u64 = 4;
-const SNAPSHOT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// Read snapshots end if less than this part of the disk's reserve is free.
-const MIN_RESERVE_PERCENT_FOR_SNAPSHOTS: u64 = 80;
 /// The logs are purged when this fraction of a memtable of the log was written, so that a segment
 /// has few live entries left when it is compacted. The memtable of the state is about as full by
 /// then, so it is flushed only once.
@@ -54,11 +53,8 @@ const MIN_RECLAIMABLE_DIVISOR: u64 = 100;
 /// If the disk is still nearly full after all compactions, deleted items are still in use or few.
 /// The next compaction waits for this many times the duration of the last ones, up to the limit
 /// below.
-const COMPACTION_PAUSE_FACTOR: u32 = 10;
-const MAX_COMPACTION_PAUSE: Duration = Duration::from_secs(300);
-
-/// The least time between two compactions for storage quotas.
-const QUOTA_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const COMPACTION_PAUSE_FACTOR: u32 = 10;
+pub(super) const MAX_COMPACTION_PAUSE: Duration = Duration::from_secs(300);
 
 /// The interval for checking the garbage in blob files.
 const GARBAGE_INTERVAL: Duration = Duration::from_millis(500);
@@ -97,11 +93,9 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
         tokio::time::sleep(TABLE_SETTINGS_INTERVAL).await;
         let map = router.map();
         let groups = router.groups().all();
+        let spare_bytes = disk.spare_bytes() / groups.len().max(1) as u64;
         // As for the log that other nodes lack, a quarter of the space is used at most.
-        let max_unsaved_bytes = match stores.url() {
-            Some(_) => disk.spare_bytes() / UNSAVED_DIVISOR / groups.len().max(1) as u64,
-            None => 0,
-        };
+        let unsaved_bytes = if stores.url().is_some() { spare_bytes / UNSAVED_DIVISOR } else { 0 };
         let history_growth = disk.min_free_bytes() / HISTORY_RESERVE_DIVISOR / groups.len().max(1) as u64;
         for group in groups.into_iter().filter(|group| group.is_leader()) {
             let Some(table) = map.partition(group.group).map(|partition| partition.table) else {
@@ -115,9 +109,18 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
                 continue;
             }
             let settings = map.unwatched_settings(table);
+            // Such a history does not count for the quota, and gives way before the disk is nearly full.
+            let of_quota = match (settings.max_bytes, group.applied().descriptor()) {
+                (0, _) | (_, None) => u64::MAX,
+                (quota, Some(owned)) => {
+                    quota / u64::from(owned.bucket_count.get()) * u64::from(owned.buckets.count())
+                }
+            };
+            let implicit_bytes = of_quota.min(spare_bytes).max(MIN_IMPLICIT_HISTORY_BYTES);
+            let limits = HistoryLimits { unsaved_bytes, implicit_bytes };
             let active = Arc::clone(&active);
             tokio::spawn(async move {
-                if let Err(error) = group.maintain(settings, max_unsaved_bytes).await {
+                if let Err(error) = group.maintain(settings, limits).await {
                     tracing::debug!(partition = %group.group, %error, "cannot apply the table settings to a partition");
                 }
                 active.lock().remove(&group.group);
@@ -193,18 +196,6 @@ fn largest_share(mut used: Vec<u64>, mut total: u64) -> Option<u64> {
     None
 }
 
-/// Releases read snapshots of abandoned scans, queries and watches. Releases all while the reserve of the disk
-/// shrinks: they keep what the remaining writes overwrite, such as the records of client sessions.
-pub async fn release_expired_snapshots(router: Arc<Router>, disk: Arc<DiskMonitor>) {
-    loop {
-        tokio::time::sleep(SNAPSHOT_SWEEP_INTERVAL).await;
-        if disk.free_bytes() < disk.min_free_bytes() / 100 * MIN_RESERVE_PERCENT_FOR_SNAPSHOTS {
-            router.read_snapshots().release_all();
-        }
-        router.read_snapshots().release_expired(clock::now());
-    }
-}
-
 /// Purges the Raft logs after enough writes, or after enough time.
 pub async fn purge_logs(groups: Arc<Groups>, log: Arc<Log>, disk: Arc<DiskMonitor>, buffer_bytes: usize) {
     let threshold = (buffer_bytes as f64 * PURGE_BUFFER_FRACTION) as u64;
@@ -269,56 +260,6 @@ pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>
         if is_needed() {
             tokio::time::sleep((began.elapsed() * COMPACTION_PAUSE_FACTOR).min(MAX_COMPACTION_PAUSE)).await;
         }
-    }
-}
-
-/// Flushes and compacts tables that have changed and may have reached their storage quota. The size of a table
-/// is that of its files, which have neither the newest writes nor the effect of deletes.
-pub async fn compact_for_quotas(
-    router: Arc<Router>,
-    log: Arc<Log>,
-    disk: Arc<DiskMonitor>,
-    buffer_bytes: usize,
-) {
-    // For each table at its last compaction: the sum of the applied indexes, and the bytes written to the log.
-    let mut compacted: BTreeMap<TableId, (u64, u64)> = BTreeMap::new();
-    let mut pause = QUOTA_INTERVAL;
-    loop {
-        tokio::time::sleep(pause).await;
-        let map = router.map();
-        let began = clock::now();
-        let max_bytes = |table| map.stored_settings(table).map_or(0, |settings| settings.max_bytes);
-        let mut applied: BTreeMap<TableId, u64> = BTreeMap::new();
-        for group in router.groups().all() {
-            let Some(owned) = group.applied().descriptor().filter(|owned| max_bytes(owned.table) > 0) else {
-                continue;
-            };
-            *applied.entry(owned.table).or_default() +=
-                group.applied().progress().applied.map_or(0, |position| position.index);
-        }
-        compacted.retain(|table, _| applied.contains_key(table));
-        for (table, index) in applied {
-            let (last_index, last_written) = compacted.get(&table).copied().unwrap_or_default();
-            let written = log.metrics().bytes();
-            // All writes since then may belong to this table, and be in a memtable.
-            let unflushed = (written - last_written).min(buffer_bytes as u64);
-            if index == last_index || router.admission().quotas.bytes(table) + unflushed < max_bytes(table) {
-                continue;
-            }
-            let mut rest = keys::all_of_table(table);
-            while rest.start < rest.end && disk.has_room_for_file() {
-                // Old files are deleted only after the new ones are complete.
-                let engine = Arc::clone(router.groups().engine());
-                let range = rest.clone();
-                let most = disk.free_bytes() / 4;
-                let compact =
-                    move || engine.first_part(&range, most).inspect(|part| engine.compact_range(part));
-                let Ok(part) = threads::blocking(compact).await else { break };
-                rest.start = part.end;
-            }
-            compacted.insert(table, (index, written));
-        }
-        pause = (began.elapsed() * COMPACTION_PAUSE_FACTOR).clamp(QUOTA_INTERVAL, MAX_COMPACTION_PAUSE);
     }
 }
 

@@ -21,6 +21,7 @@ use super::Node;
 use super::calls::Handlers;
 use super::databases::{self, Databases};
 use super::script_caches::ScriptCaches;
+use super::storage_quotas::QuotaSizes;
 use crate::admin::ClusterAdmin;
 use crate::admin::compaction::Compactor;
 use crate::backup::{Backups, Restorer, Saver};
@@ -115,6 +116,7 @@ pub struct Member {
     /// When the process started.
     pub(super) started_at: Instant,
     restorer: Arc<Restorer>,
+    quota_sizes: Arc<QuotaSizes>,
     pub(super) log: Arc<Log>,
     peers: Arc<Peers>,
     throttle: Arc<SnapshotThrottle>,
@@ -363,6 +365,7 @@ impl Member {
             node_calls,
             started_at: node.started_at,
             restorer,
+            quota_sizes: Arc::default(),
             log,
             peers,
             throttle,

@@ -17,6 +17,7 @@ use crate::control::meta_client::MetaClient;
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::SharedSettings;
+use crate::node::storage_quotas::QuotaSizes;
 use crate::observability::metrics::Metrics;
 use crate::observability::metrics::process::{self, ProcessorMeter};
 use crate::observability::recent::RecentOperations;
@@ -74,6 +75,7 @@ pub struct Reporter {
     pub access: Arc<AccessControl>,
     /// Restores partitions on this node.
     pub restorer: Arc<Restorer>,
+    pub quota_sizes: Arc<QuotaSizes>,
     /// Cancelled when the cluster has removed this node.
     pub removed: CancellationToken,
 }
@@ -147,6 +149,7 @@ impl Reporter {
                     self.groups.snapshot_progress(group.group, ReplicaId(follower.replica));
             }
             report.approximate_bytes = self.groups.engine().approximate_bytes(&group.applied().ranges());
+            report.quota_bytes = self.quota_sizes.counted_bytes(group.replica, report.approximate_bytes);
             report
         });
         let reports: Vec<GroupReport> = reports.collect();

@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 pub use self::freshness::Freshness;
 pub use self::hold::WriteHold;
 use self::leadership::{Leadership, confirm};
+pub use self::maintenance::HistoryLimits;
 use self::retention::{Retention, RetentionLimits};
 pub use self::start::{StartError, StartOptions};
 use super::barrier::SharedBarrier;

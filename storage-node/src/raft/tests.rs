@@ -24,11 +24,13 @@ mod writes;
 
 use std::time::Duration;
 
+use crate::raft::group::HistoryLimits;
 use crate::raft::network::tests::simulated;
 use crate::seams::clock;
 
 /// The limit of a step in simulated time.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
+const HISTORY_LIMITS: HistoryLimits = HistoryLimits { unsaved_bytes: 0, implicit_bytes: u64::MAX };
 
 /// The timeout of a step. In real time, it only ends hangs.
 fn step_timeout() -> Duration {

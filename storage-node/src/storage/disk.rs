@@ -206,6 +206,26 @@ impl DiskMonitor {
     }
 }
 
+/// Detects that the free space shrinks while little is left.
+#[derive(Debug, Default)]
+pub struct SpaceDecline {
+    /// The most free space since the last detection.
+    highest_bytes: u64,
+}
+
+impl SpaceDecline {
+    /// True for each further tenth of `min_free_bytes` that is used, once less than 1.5 times that much is free.
+    pub fn is_critical(&mut self, free_bytes: u64, min_free_bytes: u64) -> bool {
+        self.highest_bytes = self.highest_bytes.max(free_bytes);
+        let is_critical =
+            free_bytes < min_free_bytes / 2 * 3 && self.highest_bytes - free_bytes > min_free_bytes / 10;
+        if is_critical {
+            self.highest_bytes = free_bytes;
+        }
+        is_critical
+    }
+}
+
 /// The size of all files in a folder.
 pub fn folder_size(folder: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
@@ -221,6 +241,15 @@ pub fn folder_size(folder: &Path) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_decline_near_the_limit_is_critical() {
+        let mut decline = SpaceDecline::default();
+        let free = [900, 200, 140, 135, 129, 129, 60, 60, 55, 400, 160];
+        let critical = free.into_iter().filter(|free| decline.is_critical(*free, 100));
+        assert_eq!(critical.collect::<Vec<_>>(), [140, 129, 60]);
+        assert!(!SpaceDecline::default().is_critical(10, 100), "a node has started with a full disk");
+    }
 
     #[test]
     fn a_node_reserves_a_larger_part_of_a_small_disk() {

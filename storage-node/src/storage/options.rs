@@ -45,7 +45,7 @@ const PENDING_COMPACTION_DIVISOR: u64 = 4;
 const MAX_PENDING_COMPACTION_BYTES: u64 = 64 << 30;
 
 /// A value of this size is stored in a blob file, so compactions move only its key.
-pub(super) const MIN_BLOB_BYTES: u64 = 4 << 10;
+pub const MIN_BLOB_BYTES: u64 = 4 << 10;
 /// A file is compacted soon if this many of its keys in a row are mostly deleted. Scans step over each of them.
 const DELETION_WINDOW_KEYS: usize = 1_024;
 /// A memtable is flushed if one move of an iterator steps over this many deleted keys in it.

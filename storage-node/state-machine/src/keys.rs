@@ -284,6 +284,11 @@ pub fn changes_up_to(table: TableId, bucket: Bucket, revision: u64) -> KeyRange 
     KeyRange { start: head(table.0, bucket.0, CHANGES, 0).freeze(), end }
 }
 
+/// Whether a key is that of a change record.
+pub fn is_change_record(key: &[u8]) -> bool {
+    table_of(key) != Some(TableId(RESERVED_TABLE)) && key.get(PREFIX_BYTES - 1) == Some(&CHANGES)
+}
+
 /// The stored response for a request id.
 pub fn request_id(table: TableId, bucket: Bucket, period: u64, id: &[u8]) -> Bytes {
     let mut out = head(table.0, bucket.0, REQUEST_ID, 8 + id.len());

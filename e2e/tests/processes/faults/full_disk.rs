@@ -6,11 +6,11 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use e2e::disk::Disk;
 use e2e::workload::Load;
-use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, limit, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data, limit, until};
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::v1::Reason;
 use rand::RngExt as _;
-use trilith_client::{Error, Options, PutOptions, Table};
+use trilith_client::{Error, Options, PutOptions, ScanOptions, Table, WatchOptions};
 
 const DISK_MIB: u64 = 256;
 /// The free space below which the disk is nearly full. It leaves room for the files of the node
@@ -67,6 +67,39 @@ async fn a_nearly_full_disk_rejects_only_writes() -> anyhow::Result<()> {
     })
     .await?;
     scenario.log("with free space, writes are accepted again");
+    cluster.finish()
+}
+
+/// The overwritten values would fill the disk twice.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn read_snapshots_and_a_watch_give_way_before_the_disk_is_full() -> anyhow::Result<()> {
+    const MEBIBYTES: u64 = 512;
+    const VALUE_BYTES: usize = 64 << 10;
+    const ROUND_MIB: u64 = 8;
+    let scenario = Scenario::start("a reader fills the disk")?;
+    let disk = [Disk::mount(MEBIBYTES)?];
+    let cluster = cluster_on(&disk, 8).await?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
+    table.watch(WatchOptions::default()).begin().await?;
+    let mut value = vec![0_u8; VALUE_BYTES];
+    rand::rng().fill(&mut value[..]);
+    let value = Bytes::from(value);
+    let mut rejections = 0;
+    for _ in 0..MEBIBYTES / ROUND_MIB {
+        for key in 0..(ROUND_MIB << 20) / VALUE_BYTES as u64 {
+            // These writes are faster than a compaction frees space. Without the limits, they would wait for minutes.
+            until("the write is accepted", async || {
+                let put = table.put(format!("key-{key}"), value.clone(), PutOptions::default()).await;
+                Ok(put.inspect_err(|_| rejections += 1)?)
+            })
+            .await?;
+        }
+        let snapshot = Some(Duration::from_mins(5));
+        let mut scan = table.scan(ScanOptions { limit: Some(1), snapshot, ..ScanOptions::default() });
+        scan.next_page().await.context("the scan has no page")??;
+    }
+    scenario.log(format_args!("{rejections} attempts were rejected"));
     cluster.finish()
 }
 

@@ -17,6 +17,7 @@ use crate::control::map_watcher::MapWatcher;
 use crate::control::scheduler::Scheduler;
 use crate::node::Node;
 use crate::node::reporter::Reporter;
+use crate::node::storage_quotas::QuotaMeter;
 use crate::node::{maintenance, rewrites, settings};
 use crate::raft::health::Health;
 use crate::raft::network::liveness;
@@ -24,6 +25,7 @@ use crate::repair::replicas::Repair;
 use crate::router::MapRefresh;
 use crate::seams::{clock, fatal, threads};
 use crate::storage::StateFiles;
+use crate::storage::disk::SpaceDecline;
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,6 +60,7 @@ impl Member {
             tls: Arc::clone(&node.tls),
             access: Arc::clone(&node.access),
             restorer: Arc::clone(&self.restorer),
+            quota_sizes: Arc::clone(&self.quota_sizes),
         };
         tasks.spawn("reporter", reporter.run());
         let this = || Arc::clone(self);
@@ -121,16 +124,17 @@ impl Member {
         tasks.spawn("table settings", maintenance::apply_table_settings(router(), stores, disk()));
         tasks.spawn("index builds and item moves", rewrites::run(router()));
         tasks.spawn("sessions", maintenance::trim_sessions(router(), MemoryBudget::from(&*node.config)));
-        tasks.spawn(
-            "read snapshots",
-            maintenance::release_expired_snapshots(router(), Arc::clone(&node.disk)),
-        );
         let log = Arc::clone(&self.log);
         let buffer_bytes = node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes);
-        tasks.spawn(
-            "quotas",
-            maintenance::compact_for_quotas(router(), Arc::clone(&log), disk(), buffer_bytes),
-        );
+        let quota_meter = QuotaMeter {
+            router: router(),
+            log: Arc::clone(&log),
+            disk: disk(),
+            sizes: Arc::clone(&self.quota_sizes),
+            buffer_bytes: buffer_bytes as u64,
+            compression: node.config.compression,
+        };
+        tasks.spawn("quotas", quota_meter.run());
         tasks.spawn("log purge", maintenance::purge_logs(groups(), log, disk(), buffer_bytes));
         tasks.spawn("compaction", maintenance::compact_deleted(Arc::clone(self.groups.engine()), disk()));
         tasks.spawn("disk usage", watch_disk(Arc::clone(node)));
@@ -259,6 +263,7 @@ fn store_cluster_version(node: &Node, version: u32) -> bool {
 
 async fn watch_disk(node: Arc<Node>) {
     let mut turn = 0_u64;
+    let mut decline = SpaceDecline::default();
     loop {
         if let Err(error) = node.disk.refresh() {
             tracing::warn!(%error, "cannot read the disk usage");
@@ -273,6 +278,11 @@ async fn watch_disk(node: Arc<Node>) {
         metrics.disk_size_bytes.set(node.disk.total_bytes());
         metrics.disk_nearly_full.set(node.disk.is_nearly_full().into());
         if let Ok(member) = node.member() {
+            // Read snapshots keep what is overwritten. They end before that stops writes.
+            if decline.is_critical(node.disk.free_bytes(), node.disk.min_free_bytes()) {
+                member.router.read_snapshots().release_all();
+            }
+            member.router.read_snapshots().release_expired(clock::now());
             let groups = member.groups.all();
             for (group, why) in groups.iter().filter_map(|group| Some((group, group.failure()?))) {
                 if !node.damage.has_state_damage() {

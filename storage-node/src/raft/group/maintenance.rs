@@ -12,7 +12,8 @@ use state_machine::keys;
 use state_machine::partition::execution::{Proposal, WriteRequest};
 use state_machine::partition::expiry::{count_due, due_keys, earliest_deadline};
 use state_machine::partition::history::{
-    Retention, effective_retention, has_continuous_backup, kept_bytes, trim_revision, trim_saved,
+    Retention, effective_retention, has_continuous_backup, has_implicit_history, kept_bytes, trim_revision,
+    trim_saved,
 };
 use state_machine::partition::indexes::read_record;
 use state_machine::partition::layout::SHARED_BUCKET;
@@ -30,6 +31,15 @@ const MAX_IDLE_SESSION_BYTES: usize = 64 << 10;
 /// The maximum number and the approximate maximum size of the items that one entry indexes or moves.
 const MAX_STEP_ITEMS: u32 = 1000;
 const MAX_STEP_BYTES: u32 = 1 << 20;
+
+/// The share of a partition in the space for histories.
+#[derive(Debug, Clone, Copy)]
+pub struct HistoryLimits {
+    /// Changes that a continuous backup lacks are kept beyond their retention while they use less.
+    pub unsaved_bytes: u64,
+    /// The maximum size of a history that only a watch has enabled.
+    pub implicit_bytes: u64,
+}
 
 impl Group {
     /// Whether the partition may have items with a TTL.
@@ -172,9 +182,8 @@ impl Group {
     }
 
     /// Applies a table's settings as the leader of a group: proposes new settings and trims old
-    /// history. A hibernating group has nothing new to trim. History that a continuous backup lacks is kept
-    /// while it uses less than `max_unsaved_bytes`.
-    pub async fn maintain(&self, settings: TableSettings, max_unsaved_bytes: u64) -> Result<(), GroupError> {
+    /// history. A hibernating group has nothing new to trim.
+    pub async fn maintain(&self, settings: TableSettings, limits: HistoryLimits) -> Result<(), GroupError> {
         if self.applied.is_frozen() {
             return Ok(());
         }
@@ -185,7 +194,7 @@ impl Group {
         self.configure(settings).await?;
         match self.timers.is_hibernating() {
             true => Ok(()),
-            false => self.trim_history(max_unsaved_bytes).await,
+            false => self.trim_history(limits).await,
         }
     }
 
@@ -236,9 +245,10 @@ impl Group {
         known.map_or(0, |((_, revision), _)| revision)
     }
 
-    async fn trim_history(&self, max_unsaved_bytes: u64) -> Result<(), GroupError> {
+    async fn trim_history(&self, limits: HistoryLimits) -> Result<(), GroupError> {
         let Some(settings) = self.applied.settings() else { return Ok(()) };
-        let max_bytes = self.max_history_bytes.load(Ordering::Relaxed);
+        let implicit_bytes = if has_implicit_history(&settings) { limits.implicit_bytes } else { u64::MAX };
+        let max_bytes = self.max_history_bytes.load(Ordering::Relaxed).min(implicit_bytes);
         let retention = effective_retention(&settings);
         let retention = retention.map(|kept| Retention { bytes: kept.bytes.min(max_bytes), ..kept });
         let progress = self.applied.progress();
@@ -246,7 +256,7 @@ impl Group {
         let mut surplus = trim_revision(self.group, retention, &progress, now_ms, &*self.engine)?;
         if let Some(up_to) = surplus.filter(|_| has_continuous_backup(&settings)) {
             let saved = self.saved_revision();
-            surplus = trim_saved(self.group, up_to, saved, max_unsaved_bytes, &progress, &*self.engine)?;
+            surplus = trim_saved(self.group, up_to, saved, limits.unsaved_bytes, &progress, &*self.engine)?;
         }
         let Some(up_to) = surplus.filter(|up_to| progress.has_history_up_to(*up_to)) else { return Ok(()) };
         let trim = command::Command::TrimHistory(TrimHistory { up_to });

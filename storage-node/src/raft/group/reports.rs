@@ -45,6 +45,7 @@ impl Group {
             term: metrics.current_term,
             applied_index: metrics.last_applied.map_or(0, |id| id.index()),
             approximate_bytes: 0,
+            quota_bytes: 0,
             expired_keys: 0,
             followers,
             voters: membership.voter_ids().collect(),

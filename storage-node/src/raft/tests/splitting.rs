@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 
 use super::host::{Host, entry};
 use super::replica_node::{dump, put};
-use super::{eventually, step_timeout};
+use super::{HISTORY_LIMITS, eventually, step_timeout};
 use crate::raft::groups::StopCause;
 use crate::raft::network::tests::node::{TestAddressBook, cluster, node_id};
 use crate::raft::{Group, GroupError, ReadOutcome};
@@ -496,7 +496,7 @@ async fn a_node_that_was_down_during_two_splits_receives_a_snapshot() {
     let deadline = clock::now() + step_timeout();
     while world.hosts[away].applied(CHILD).is_none() {
         assert!(clock::now() < deadline, "the replica has received nothing");
-        leader.maintain(TableSettings::default(), 0).await.unwrap();
+        leader.maintain(TableSettings::default(), HISTORY_LIMITS).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     world.stop().await;

@@ -9,7 +9,7 @@ use state_machine::partition::execution::{MAX_SMALL_MEMORY_BYTES, Proposal, Writ
 use state_machine::partition::sessions::SESSION_TTL_MS;
 
 use super::replica_node::{CLOCK_MS, ReplicaNode, TIMING, members, put, write};
-use super::{DEADLINE, eventually};
+use super::{DEADLINE, HISTORY_LIMITS, eventually};
 use crate::memory::{Purpose, UserId};
 
 async fn leader() -> ReplicaNode {
@@ -65,7 +65,7 @@ async fn a_limited_history_drops_its_oldest_changes_only_for_new_ones() {
         for _ in 0..writes {
             write(&site, "key", &value).await;
         }
-        site.group.maintain(settings.clone(), 0).await.unwrap();
+        site.group.maintain(settings.clone(), HISTORY_LIMITS).await.unwrap();
         site.group.applied().progress().history_from
     };
     let first = first_kept_after(4, None).await;

@@ -19,7 +19,7 @@ pub fn usage(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<QuotaUsag
     if tables.is_empty() {
         return Vec::new();
     }
-    for (partition, bytes) in partition_bytes(state.map(), observed) {
+    for (partition, bytes) in partition_bytes(state.map(), observed, |group| group.quota_bytes) {
         let table =
             state.map().partitions.get(&partition).and_then(|partition| tables.get_mut(&partition.table));
         table.into_iter().for_each(|table| table.bytes += bytes);

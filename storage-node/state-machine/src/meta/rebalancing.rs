@@ -8,7 +8,7 @@ use placement::{
 };
 use proto::convert;
 use proto::v1::meta_command::Command;
-use proto::v1::{StartMerge, StartMoves, StartSplit};
+use proto::v1::{GroupReport, StartMerge, StartMoves, StartSplit};
 
 use super::reports::ObservedReports;
 use super::splits::{MAX_CONCURRENT_RESHAPES, max_partitions};
@@ -75,7 +75,7 @@ pub fn policy(state: &MetaState, observed: &ObservedReports<'_>) -> Policy {
     Policy {
         unreachable: map.nodes.keys().filter(|node| !alive.contains(node)).copied().collect(),
         full: disks::nodes_without_room(observed.reports, &alive),
-        bytes: partition_bytes(map, observed),
+        bytes: partition_bytes(map, observed, |group| group.approximate_bytes),
         pinned: restored.map(|partition| partition.id).chain(damaged).collect(),
         ..Policy::default()
     }
@@ -137,6 +137,7 @@ fn awaits_node(state: &MetaState, observed: &ObservedReports<'_>) -> bool {
 pub(super) fn partition_bytes(
     map: &PartitionMap,
     observed: &ObservedReports<'_>,
+    size: fn(&GroupReport) -> u64,
 ) -> BTreeMap<PartitionId, u64> {
     let mut current: BTreeMap<PartitionId, Vec<u64>> = BTreeMap::new();
     let mut former: BTreeMap<TableId, Vec<(BucketRange, u64)>> = BTreeMap::new();
@@ -146,11 +147,11 @@ pub(super) fn partition_bytes(
             let Ok(buckets) = convert::bucket_range(owned.first_bucket, owned.last_bucket) else { continue };
             match map.partitions.get(&PartitionId(group.partition)).filter(|known| known.buckets == buckets) {
                 Some(known) if known.voters().any(|voter| voter.node == node) => {
-                    current.entry(known.id).or_default().push(group.approximate_bytes);
+                    current.entry(known.id).or_default().push(size(group));
                 }
                 Some(_) => {}
                 None => {
-                    former.entry(TableId(owned.table)).or_default().push((buckets, group.approximate_bytes));
+                    former.entry(TableId(owned.table)).or_default().push((buckets, size(group)));
                 }
             }
         }

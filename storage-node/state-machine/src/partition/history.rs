@@ -114,6 +114,12 @@ pub fn has_continuous_backup(settings: &TableSettings) -> bool {
     settings.history.is_some_and(|history| history.backup)
 }
 
+/// Whether the table has a history only because a reader has watched it. Its owner has planned no space for it.
+pub fn has_implicit_history(settings: &TableSettings) -> bool {
+    let is_default = settings.history.is_none_or(|history| history.keep() == Keep::Default);
+    is_default && !settings.unwatched && !has_continuous_backup(settings)
+}
+
 /// The configured retention; `None` if the table keeps no history.
 pub fn configured_retention(settings: Option<&HistorySettings>) -> Option<Retention> {
     let Some(settings) = settings else { return Some(DEFAULT_RETENTION) };

@@ -287,7 +287,7 @@ fn sizes_are_estimated_until_the_nodes_report_a_split() {
     let mut world = three_nodes_with(4 * GIB);
     must(&mut world.state, Command::StartSplit(StartSplit { partition: 1, first_bucket: 16 }));
     must(&mut world.state, Command::RecordSplit(RecordSplit { partition: 1, child: 2, log_index: 7 }));
-    let sizes = partition_bytes(world.state.map(), &world.observed());
+    let sizes = partition_bytes(world.state.map(), &world.observed(), |group| group.approximate_bytes);
     assert_eq!(sizes.into_values().collect::<Vec<_>>(), [GIB, 3 * GIB]);
 }
 
