@@ -3,7 +3,7 @@
 //! ```text
 //!   Serving ──▶ Draining ──▶ Drained ──▶ Removed
 //!      ▲            │            │
-//!      └────────────┴────────────┘   cancellable until removed
+//!      └────────────┴────────────┘   cancellable until it is removed, or a new node has its name
 //! ```
 //!
 //! A node becomes Drained only when it has no replicas, and Removed only after that. A node that is
@@ -164,6 +164,10 @@ impl MetaState {
         let reject = |why: &str| Err(Rejection::NodeState(format!("{} {why}", node.name)));
         match (node.state, wanted) {
             (NodeState::Removed, _) => Err(Rejection::NodeRemoved(node.id)),
+            // An undrain may have looked up the name just before the new node took it.
+            (_, NodeState::Serving) if has_lost_name(node) => {
+                reject("was replaced by a new node with its name")
+            }
             (_, NodeState::Serving) => Ok(()),
             (_, NodeState::Draining) => {
                 if self.serving_nodes().any(|other| other != node.id)

@@ -114,10 +114,9 @@ fn a_draining_node_loses_its_name_to_a_new_node() {
     assert_eq!(state.find_node("node-2"), Some(node(3)));
     let renamed = state.map().nodes[&node(2)].name.clone();
     assert!(renamed.starts_with("node-2~"), "{renamed}");
-    // The node may return to service, but the new node keeps the name.
+    // The node may return until it is drained, but the new node keeps the name.
     must(&mut state, register(entry(2, "")));
-    must(&mut state, node_state(2, StateMessage::Serving));
-    must(&mut state, register(entry(2, "")));
+    assert_eq!(rejected(&mut state, node_state(2, StateMessage::Serving)), RejectionKind::NodeState);
     assert_eq!(state.map().nodes[&node(2)].name, renamed);
     assert_eq!(state.find_node("node-2"), Some(node(3)));
 }
