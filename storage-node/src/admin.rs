@@ -77,7 +77,11 @@ impl ClusterAdmin {
             },
             nodes: nodes::Nodes { meta: meta(), meta_client: meta_client(), replacements },
             compactions: Compactions { meta: meta(), node_calls, turn: CompactionTurn::default() },
-            tables: tables::Tables { meta: meta(), backups: backups() },
+            tables: tables::Tables {
+                meta: meta(),
+                backups: backups(),
+                schema_turn: tokio::sync::Mutex::default(),
+            },
             moves: moves::Moves { meta: meta(), planner: Arc::clone(planner) },
             settings: settings::Settings { meta: meta(), clocks },
             users: users::Users { meta: meta() },

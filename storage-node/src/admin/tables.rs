@@ -25,6 +25,8 @@ use crate::seams::threads;
 pub struct Tables {
     pub meta: Arc<MetaLeader>,
     pub backups: Arc<Backups>,
+    /// Locked while a new schema is compiled, which no pool counts.
+    pub schema_turn: tokio::sync::Mutex<()>,
 }
 
 impl Tables {
@@ -64,8 +66,8 @@ impl Tables {
     }
 
     pub async fn create_table(&self, request: CreateTableRequest) -> Result<CreateTableResponse, Failure> {
+        self.check_values(request.options.as_ref()).await?;
         let state = self.meta.state().await?;
-        check_values(request.options.as_ref())?;
         let name = TableName::parse(&request.name).map_err(|error| failure::invalid(error.to_string()))?;
         let table = match state.map().table_named(&name) {
             Some(table) => {
@@ -109,8 +111,8 @@ impl Tables {
     }
 
     pub async fn alter_table(&self, request: AlterTableRequest) -> Result<AlterTableResponse, Failure> {
+        self.check_values(request.options.as_ref()).await?;
         let state = self.meta.state().await?;
-        check_values(request.options.as_ref())?;
         if !request.add_indexes.is_empty() {
             self.reject_while_building(&state, &request)?;
         }
@@ -156,6 +158,14 @@ impl Tables {
         );
         Err(failure::rejected(message))
     }
+
+    /// Rejects an invalid schema before it is stored.
+    async fn check_values(&self, options: Option<&TableOptions>) -> Result<(), Failure> {
+        let values = options.and_then(|options| options.values.as_ref());
+        let Some(values) = values.filter(|values| !values.schema.is_empty()) else { return Ok(()) };
+        let _turn = self.schema_turn.lock().await;
+        threads::block_in_place(|| Schema::parse(&values.schema).map(drop)).map_err(failure::invalid)
+    }
 }
 
 pub fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntry), Failure> {
@@ -163,16 +173,6 @@ pub fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntr
     let table = state.map().table_named(&name).and_then(|table| state.table_status(table.id));
     let table = table.ok_or_else(|| failure::unknown_table(name.as_str()))?;
     Ok((name, table))
-}
-
-/// Rejects an invalid schema before it is stored.
-fn check_values(options: Option<&TableOptions>) -> Result<(), Failure> {
-    match options.and_then(|options| options.values.as_ref()).filter(|values| !values.schema.is_empty()) {
-        Some(values) => {
-            threads::block_in_place(|| Schema::parse(&values.schema).map(drop)).map_err(failure::invalid)
-        }
-        None => Ok(()),
-    }
 }
 
 /// An empty list for each partition. Only their number is compared with the existing table.
