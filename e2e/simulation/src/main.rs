@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use simulation::{Bug, Outcome};
 
 mod seeds;
@@ -16,7 +16,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Simulate a whole cluster, once for each seed, until a seed finds an error.
 #[derive(Debug, Parser)]
-#[expect(clippy::struct_excessive_bools, reason = "they are the flags of a command line")]
 struct Arguments {
     /// The first seed.
     #[arg(long, env = "SEED", default_value_t = 1)]
@@ -30,15 +29,9 @@ struct Arguments {
     /// A file to save the progress to, and to resume from.
     #[arg(long, value_name = "FILE")]
     progress: Option<PathBuf>,
-    /// Simulate backups, damage in their store and lost clusters, instead of faults of nodes.
+    /// What to simulate [default: faults, or what the bug needs]
     #[arg(long)]
-    restores: bool,
-    /// Simulate set-backs of the metadata and gaps in continuous backup, instead of faults of nodes.
-    #[arg(long, conflicts_with = "restores")]
-    set_backs: bool,
-    /// Simulate a follower that catches up on a disk without room for a second copy.
-    #[arg(long, conflicts_with_all = ["restores", "set_backs"])]
-    small_disks: bool,
+    scenario: Option<Scenario>,
     /// Inject a known bug.
     #[arg(long)]
     bug: Option<Bug>,
@@ -48,6 +41,18 @@ struct Arguments {
     /// Print the logs of the nodes, filtered by for example `info` or `storage_node=debug`.
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Scenario {
+    /// Faults of nodes and of the network.
+    Faults,
+    /// Backups, damage in their store, and lost clusters.
+    Restores,
+    /// Set-backs of the metadata, and gaps in continuous backup.
+    SetBacks,
+    /// A follower that catches up on a disk without room for a second copy.
+    SmallDisks,
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -61,15 +66,11 @@ fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     }
     let seed = arguments.seed;
     let started = Instant::now();
-    let has_restores = arguments.restores || arguments.bug.is_some_and(Bug::needs_restores);
-    let simulate = if has_restores {
-        simulation::run_restores
-    } else if arguments.set_backs || arguments.bug.is_some_and(Bug::needs_set_backs) {
-        simulation::run_set_backs
-    } else if arguments.small_disks || arguments.bug.is_some_and(Bug::needs_small_disks) {
-        simulation::run_small_disks
-    } else {
-        simulation::run
+    let simulate = match arguments.scenario() {
+        Scenario::Faults => simulation::run,
+        Scenario::Restores => simulation::run_restores,
+        Scenario::SetBacks => simulation::run_set_backs,
+        Scenario::SmallDisks => simulation::run_small_disks,
     };
     let Outcome { error: wrong, lines, checksum: sum } = simulate(seed, arguments.bug)?;
     let took = started.elapsed().as_secs_f64();
@@ -86,23 +87,27 @@ fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 }
 
 impl Arguments {
+    fn scenario(&self) -> Scenario {
+        self.scenario.unwrap_or(match self.bug {
+            Some(bug) if bug.needs_restores() => Scenario::Restores,
+            Some(bug) if bug.needs_set_backs() => Scenario::SetBacks,
+            Some(bug) if bug.needs_small_disks() => Scenario::SmallDisks,
+            _ => Scenario::Faults,
+        })
+    }
+
     fn reproduce_command(&self, seed: u64) -> String {
         format!("to reproduce: make simulate SEED={seed} RUNS=1 ARGS=\"{}\"", self.kind_of_run().join(" "))
     }
 
     /// The arguments that change a run.
     fn kind_of_run(&self) -> Vec<String> {
-        let bug = self.bug.map(|bug| format!("--bug={}", name_of(bug)));
-        let flags = [
-            (self.restores, "--restores"),
-            (self.set_backs, "--set-backs"),
-            (self.small_disks, "--small-disks"),
-        ];
-        let given = flags.into_iter().filter(|(is_given, _)| *is_given);
-        given.map(|(_, flag)| flag.to_owned()).chain(bug).collect()
+        let scenario = self.scenario.map(|scenario| format!("--scenario={}", name_of(&scenario)));
+        let bug = self.bug.map(|bug| format!("--bug={}", name_of(&bug)));
+        scenario.into_iter().chain(bug).collect()
     }
 }
 
-fn name_of(bug: Bug) -> String {
-    clap::ValueEnum::to_possible_value(&bug).map(|value| value.get_name().to_owned()).unwrap_or_default()
+fn name_of(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }

@@ -1,6 +1,7 @@
 //! A run: a cluster, its clients and the faults, on one thread in simulated time.
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::rc::Rc;
@@ -66,15 +67,7 @@ pub fn run_hot_table(seed: u64, folder: &Path, trace: &Rc<Trace>) -> anyhow::Res
     const NODES: usize = 3;
     simulation::begin(seed, network::NETWORK);
     simulation::set_node_speed(HOT_NODE_SPEED);
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .epoch(UNIX_EPOCH + START_DATE)
-        .simulation_duration(MAX_RUN_DURATION * 2)
-        .tick_duration(TICK)
-        .min_message_latency(Duration::ZERO)
-        .max_message_latency(TICK)
-        .tcp_capacity(4096)
-        .build();
+    let mut sim = simulator(seed, MAX_RUN_DURATION * 2, TICK, Duration::ZERO..TICK).build();
     let site =
         |number: usize| Site::new(number, folder.join(number.to_string()), ELECTION_TIMEOUT, None, None);
     let sites: Vec<_> = (1..=NODES).map(site).collect();
@@ -141,14 +134,7 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
         rest.as_millis(),
         tick.as_millis(),
     ));
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(random.random())
-        .epoch(UNIX_EPOCH + START_DATE)
-        .simulation_duration(MAX_RUN_DURATION * 2)
-        .tick_duration(tick)
-        .min_message_latency(Duration::ZERO)
-        .max_message_latency(latency)
-        .tcp_capacity(4096)
+    let mut sim = simulator(random.random(), MAX_RUN_DURATION * 2, tick, Duration::ZERO..latency)
         .enable_random_order()
         .build();
     // In some clusters the nodes have different election timeouts, as during a change of the
@@ -220,6 +206,25 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     violations.iter().for_each(|violation| trace.log(violation));
     ensure!(violations.is_empty(), "the history of the clients is not linearizable: see the trace");
     Ok(())
+}
+
+/// The hosts and their network, with the range of its latency.
+fn simulator(
+    seed: u64,
+    max_duration: Duration,
+    tick: Duration,
+    latency: Range<Duration>,
+) -> turmoil::Builder {
+    let mut builder = turmoil::Builder::new();
+    builder
+        .rng_seed(seed)
+        .epoch(UNIX_EPOCH + START_DATE)
+        .simulation_duration(max_duration)
+        .tick_duration(tick)
+        .min_message_latency(latency.start)
+        .max_message_latency(latency.end)
+        .tcp_capacity(4096);
+    builder
 }
 
 struct World<'a> {

@@ -3,13 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use storage_node::seams::simulation;
 
-use super::{ELECTION_TIMEOUT, START_DATE, World};
+use super::{ELECTION_TIMEOUT, World, simulator};
 use crate::backup_store::BackupStore;
 use crate::bugs::Bug;
 use crate::checks::Checks;
@@ -31,15 +31,7 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let keep = random.random_bool(0.5).then(|| format!("last={}", random.random_range(1..=2)));
     trace.log(format_args!("{nodes} nodes, backup_keep {keep:?}"));
     let keep = keep.map(|keep| keep.parse()).transpose()?;
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .epoch(UNIX_EPOCH + START_DATE)
-        .simulation_duration(MAX_RUN_DURATION)
-        .tick_duration(TICK)
-        .min_message_latency(Duration::ZERO)
-        .max_message_latency(TICK)
-        .tcp_capacity(4096)
-        .build();
+    let mut sim = simulator(seed, MAX_RUN_DURATION, TICK, Duration::ZERO..TICK).build();
     let store = BackupStore::new(bug);
     let new_sites = |cluster: u8| -> Vec<_> {
         let site = |number| {

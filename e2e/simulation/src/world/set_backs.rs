@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use proto::v1::RecoverMetadataRequest;
@@ -13,7 +13,7 @@ use storage_node::observability::Protocol;
 use storage_node::seams::simulation;
 use storage_node::security::access::Caller;
 
-use super::{ELECTION_TIMEOUT, START_DATE, World};
+use super::{ELECTION_TIMEOUT, World, simulator};
 use crate::backup_store::BackupStore;
 use crate::bugs::Bug;
 use crate::checks::Checks;
@@ -47,15 +47,7 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let nodes = if procedure == Procedure::Recovery || is_slow { 3 } else { 1 };
     trace.log(format_args!("{nodes} nodes, {procedure:?}, {hardship:?}"));
     let latency = if is_slow { SLOW_LATENCY } else { Duration::ZERO };
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .epoch(UNIX_EPOCH + START_DATE)
-        .simulation_duration(MAX_RUN_DURATION)
-        .tick_duration(TICK)
-        .min_message_latency(latency)
-        .max_message_latency(latency + TICK)
-        .tcp_capacity(4096)
-        .build();
+    let mut sim = simulator(seed, MAX_RUN_DURATION, TICK, latency..latency + TICK).build();
     let store = BackupStore::new(bug);
     let mut names = 0..;
     let mut new_volumes = || {

@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use storage_node::seams::simulation;
 
-use super::{ELECTION_TIMEOUT, START_DATE, World};
+use super::{ELECTION_TIMEOUT, World, simulator};
 use crate::bugs::Bug;
 use crate::checks::Checks;
 use crate::faults::Fault;
@@ -27,14 +27,7 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     simulation::begin(seed, network::NETWORK);
     simulation::disable_rule(bug.and_then(Bug::disabled_rule));
     let mut random = StdRng::seed_from_u64(seed);
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(seed)
-        .epoch(UNIX_EPOCH + START_DATE)
-        .simulation_duration(MAX_RUN_DURATION)
-        .tick_duration(TICK)
-        .min_message_latency(Duration::ZERO)
-        .max_message_latency(TICK * random.random_range(1..=4))
-        .tcp_capacity(4096)
+    let mut sim = simulator(seed, MAX_RUN_DURATION, TICK, Duration::ZERO..TICK * random.random_range(1..=4))
         .enable_random_order()
         .build();
     let site =

@@ -56,34 +56,34 @@ fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_all_protocols
 
 #[test]
 fn followers_catch_up_on_small_disks_in_two_seeds() -> anyhow::Result<()> {
-    simulate(&["--small-disks", "--runs", "2", "--at-once", "1"]).map(drop)
+    simulate(&["--scenario=small-disks", "--runs", "2", "--at-once", "1"]).map(drop)
 }
 
 #[test]
 #[ignore = "make test-simulation"]
 fn followers_catch_up_on_small_disks_in_forty_seeds() -> anyhow::Result<()> {
-    simulate(&["--small-disks", "--runs", "40"]).map(drop)
+    simulate(&["--scenario=small-disks", "--runs", "40"]).map(drop)
 }
 
 #[test]
 fn the_restores_of_five_seeds_equal_the_model() -> anyhow::Result<()> {
-    simulate(&["--restores", "--runs", "5", "--at-once", "1"]).map(drop)
+    simulate(&["--scenario=restores", "--runs", "5", "--at-once", "1"]).map(drop)
 }
 
 #[test]
 #[ignore = "make test-simulation"]
 fn the_restores_of_500_seeds_equal_the_model() -> anyhow::Result<()> {
-    simulate(&["--restores", "--runs", "500"]).map(drop)
+    simulate(&["--scenario=restores", "--runs", "500"]).map(drop)
 }
 
 /// They have both procedures, a slow network, a slow store, and a merge without a store.
 #[test]
 fn the_restores_of_three_seeds_with_set_backs_equal_the_model() -> anyhow::Result<()> {
-    simulate(&["--set-backs", "--runs", "3", "--at-once", "1"]).map(drop)
+    simulate(&["--scenario=set-backs", "--runs", "3", "--at-once", "1"]).map(drop)
 }
 
 #[test]
 #[ignore = "make test-simulation"]
 fn the_restores_of_60_seeds_with_set_backs_equal_the_model() -> anyhow::Result<()> {
-    simulate(&["--set-backs", "--runs", "60"]).map(drop)
+    simulate(&["--scenario=set-backs", "--runs", "60"]).map(drop)
 }
