@@ -245,6 +245,24 @@ async fn files_that_have_not_changed_are_not_saved_again() {
     node.host.stop().await;
 }
 
+/// After the cluster was set back, other writes can reach the revision of a lost history.
+#[tokio::test]
+async fn a_file_of_another_history_is_not_reused() {
+    let node = TestNode::start(0).await;
+    node.write_all("value").await;
+    node.take_moment("first").await;
+    let (mut before, _) = node.save(&node.request(BACKUPS[0], "first", &[FIRST_HALF, SECOND_HALF])).await;
+    before[0].changed_ms -= 1;
+    node.finish_first(&before).await;
+
+    node.take_moment("second").await;
+    let request = node.request(BACKUPS[1], "second", &[FIRST_HALF, SECOND_HALF]);
+    let request = SaveBucketsRequest { previous: BACKUPS[0].to_owned(), ..request };
+    let (after, _) = node.save(&request).await;
+    assert!(after[0].path != before[0].path && after[1].path == before[1].path);
+    node.host.stop().await;
+}
+
 #[tokio::test]
 async fn a_deadline_that_a_read_has_renewed_is_saved() {
     let node = TestNode::start(0).await;
