@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use e2e::commands::{CommandResult, trilith};
 use e2e::until::until_every;
-use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, replicas, until};
-use placement::{Move, NodeId, PartitionId, ReplicaId};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, replicas, reshape, until};
+use placement::{Move, PartitionId, Replica};
 use proto::v1::{CreateTableRequest, ListTablesRequest, StartMovesRequest};
 use serde_json::Value;
 use trilith_client::{Condition, PutOptions, Table};
@@ -18,12 +18,17 @@ const DOCUMENT: &str = include_str!("../../../docs/operating/recovery.md");
 /// A cluster with some items, which all replicas have.
 async fn cluster_with_items(nodes: usize, partitions: u32) -> anyhow::Result<Cluster> {
     let cluster = Cluster::form(ClusterOptions { nodes, partitions, ..ClusterOptions::default() }).await?;
+    put_items(&cluster).await?;
+    Ok(cluster)
+}
+
+async fn put_items(cluster: &Cluster) -> anyhow::Result<()> {
     let table = cluster.client()?.table("default");
     for key in 0..KEYS {
         table.put(format!("key-{key}"), format!("value-{key}"), PutOptions::default()).await?;
     }
-    replicas::check_equal(&cluster, "default").await?;
-    Ok(cluster)
+    replicas::check_equal(cluster, "default").await?;
+    Ok(())
 }
 
 async fn check_items(cluster: &Cluster) -> anyhow::Result<()> {
@@ -70,6 +75,17 @@ async fn await_metadata(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
     .await
 }
 
+async fn await_full_replication(cluster: &Cluster, survivor: usize) -> anyhow::Result<()> {
+    // A plan changes a partition at most once.
+    until_every("all partitions have three replicas", Duration::from_secs(1), async || {
+        trilith(&cluster.endpoint(survivor)?, &["rebalance", "--apply"]).await?.success()?;
+        let status = cluster.status_of(survivor).await?;
+        ensure!(status.partitions_under_replicated == 0, "{}", status.summary);
+        Ok(())
+    })
+    .await
+}
+
 /// Of five nodes, those that have a replica of the meta group, and the others.
 async fn metadata_holders(cluster: &Cluster) -> anyhow::Result<(Vec<usize>, Vec<usize>)> {
     until("three nodes have the metadata", async || {
@@ -101,22 +117,26 @@ async fn create_single_replica(cluster: &Cluster, name: &str) -> anyhow::Result<
     Ok(client.table(name).with_deadline(TIMEOUT))
 }
 
-/// Moves the only replica of a table.
-async fn move_table(cluster: &Cluster, table: &str, node: usize) -> anyhow::Result<()> {
+/// Moves the replicas of a table with one partition to these nodes.
+async fn move_table(cluster: &Cluster, table: &str, nodes: &[usize]) -> anyhow::Result<()> {
     let admin = cluster.client()?.admin();
-    let to = cluster.id_of(node).await?.context("the node has no id")?;
-    until("the replica has moved", async || {
+    let mut wanted = Vec::new();
+    for node in nodes {
+        wanted.push(cluster.id_of(*node).await?.context("the node has no id")?);
+    }
+    until("the replicas have moved", async || {
         let partition = PartitionId(cluster.partition_of(table, b"k").await?);
         let partitions = admin.map().await?.partitions;
         let listed = partitions.iter().find(|listed| listed.partition == partition.0);
-        let [only] = &listed.context("the partition is unknown")?.replicas[..] else { bail!("it is moving") };
-        let from = NodeId::from_bytes(&only.node).context("the replica has no node")?;
-        if from != to {
-            let order = Move::Replace { partition, replica: ReplicaId(only.replica), from, to };
-            admin.start_moves(StartMovesRequest { moves: vec![(&order).into()], map_revision: 0 }).await?;
-            bail!("the move has started");
-        }
-        Ok(())
+        let replicas = listed.context("the partition is unknown")?.replicas.iter().map(Replica::try_from);
+        let replicas = replicas.collect::<Result<Vec<_>, _>>()?;
+        ensure!(replicas.len() == wanted.len(), "a replica is moving");
+        let source = replicas.iter().find(|replica| !wanted.contains(&replica.node));
+        let target = wanted.iter().find(|node| replicas.iter().all(|replica| replica.node != **node));
+        let Some((source, to)) = source.zip(target) else { return Ok(()) };
+        let order = Move::Replace { partition, replica: source.id, from: source.node, to: *to };
+        admin.start_moves(StartMovesRequest { moves: vec![(&order).into()], map_revision: 0 }).await?;
+        bail!("a move has started")
     })
     .await
 }
@@ -281,14 +301,7 @@ async fn only_partitions_without_a_majority_are_recovered() -> anyhow::Result<()
     recover_at_last(&cluster, survivor, &command).await?;
     check_items(&cluster).await?;
     scenario.log("all items are there");
-    // A plan changes a partition at most once.
-    until_every("all partitions have three replicas", Duration::from_secs(1), async || {
-        trilith(&cluster.endpoint(survivor)?, &["rebalance", "--apply"]).await?.success()?;
-        let status = cluster.status_of(survivor).await?;
-        ensure!(status.partitions_under_replicated == 0, "{}", status.summary);
-        Ok(())
-    })
-    .await?;
+    await_full_replication(&cluster, survivor).await?;
     check_items(&cluster).await?;
     cluster.finish()
 }
@@ -306,7 +319,7 @@ async fn metadata_that_is_behind_destroys_no_table_without_consent() -> anyhow::
     };
     for name in ["kept", "moved"] {
         create_single_replica(&cluster, name).await?.put("k", name, PutOptions::default()).await?;
-        move_table(&cluster, name, source).await?;
+        move_table(&cluster, name, &[source]).await?;
     }
     until("all replicas of the metadata have the moves", async || {
         let mut logs = BTreeSet::new();
@@ -320,9 +333,9 @@ async fn metadata_that_is_behind_destroys_no_table_without_consent() -> anyhow::
     cluster.kill9(behind)?;
     let newcomer = cluster.start_node(None, &[]).await?;
     cluster.join(newcomer, source).await?;
-    move_table(&cluster, "moved", newcomer).await?;
+    move_table(&cluster, "moved", &[newcomer]).await?;
     create_single_replica(&cluster, "newer").await?;
-    move_table(&cluster, "newer", other).await?;
+    move_table(&cluster, "newer", &[other]).await?;
     let mut lost = Vec::new();
     for node in [first_lost, second_lost] {
         lost.push(cluster.id_of(node).await?.context("the node has no id")?.to_string());
@@ -360,5 +373,38 @@ async fn metadata_that_is_behind_destroys_no_table_without_consent() -> anyhow::
     ensure!(tables.iter().map(|table| table.name.as_str()).eq(["kept"]), "{tables:?}");
     let item = client.table("kept").with_deadline(TIMEOUT).get("k").await?;
     ensure!(item.is_some_and(|item| item.value == "kept"), "the other table has lost its item");
+    cluster.finish()
+}
+
+/// The survivor has all items in one partition, and in the order of a table that was never split.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn a_survivor_that_has_missed_splits_continues_all_their_partitions() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("recovery after missed splits")?;
+    let arguments = ["--rebalance", "manual"].map(str::to_owned).to_vec();
+    let options = ClusterOptions { nodes: 5, partitions: 0, arguments, ..ClusterOptions::default() };
+    let mut cluster = Cluster::form(options).await?;
+    let (holders, lost) = metadata_holders(&cluster).await?;
+    let survivor = *holders.first().context("no node has the metadata")?;
+    let admin = cluster.client()?.admin().with_deadline(TIMEOUT);
+    admin
+        .create_table(CreateTableRequest { name: "default".into(), wait: true, ..Default::default() })
+        .await?;
+    move_table(&cluster, "default", &[&lost[..], &[survivor]].concat()).await?;
+    put_items(&cluster).await?;
+    cluster.kill9(survivor)?;
+    reshape::set_partition_count(&admin, "default", 4).await?;
+    reshape::await_partition_count(&cluster, "default", 4).await?;
+    lost.iter().try_for_each(|node| cluster.kill9(*node))?;
+    cluster.start(survivor).await?;
+
+    let lost: Vec<String> = lost.iter().map(|node| format!("node-{}", node + 1)).collect();
+    let lost = lost.join(",");
+    let plan = plan(&cluster, survivor, &lost).await?;
+    recover_at_last(&cluster, survivor, &["--lost", &lost, "--plan", &plan, "--accept-data-loss"]).await?;
+    check_items(&cluster).await?;
+    await_full_replication(&cluster, survivor).await?;
+    replicas::check_equal(&cluster, "default").await?;
+    check_items(&cluster).await?;
     cluster.finish()
 }

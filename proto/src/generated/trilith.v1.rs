@@ -3604,6 +3604,9 @@ pub struct PartitionRecovery {
     /// Without a surviving replica: the nodes of the new, empty partition.
     #[prost(bytes = "bytes", repeated, tag = "6")]
     pub new_nodes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The surviving node has missed a split or merge of these buckets, and makes up for it.
+    #[prost(bool, tag = "7")]
+    pub missed_reshaping: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoverMetadataRequest {
@@ -9348,6 +9351,9 @@ pub struct RecordRecovery {
     pub partition: u64,
     #[prost(uint64, tag = "2")]
     pub replica: u64,
+    /// The index of its last split, merge or thaw. Absent: it has applied one that is not recorded yet.
+    #[prost(uint64, optional, tag = "3")]
+    pub reshaped_at: ::core::option::Option<u64>,
 }
 /// Adds events that nodes have observed, or updates them. Events of changes are added by the commands
 /// that make the changes.
@@ -10100,6 +10106,7 @@ pub struct Configure {
 /// so a repeated proposal contains the same ones.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Split {
+    /// 0: the buckets are deleted. Only a recovery does that, if they continue from another replica.
     #[prost(uint64, tag = "1")]
     pub child: u64,
     /// The buckets of the new partition: the upper part of this partition's range.

@@ -130,7 +130,8 @@ impl Saver {
             let hold = group.hold_writes(until).await.ok()?;
             Some((group, hold))
         }));
-        let held: Vec<_> = held.await.into_iter().flatten().collect();
+        let mut held: Vec<_> = held.await.into_iter().flatten().collect();
+        held.retain(|(group, _)| !self.groups.has_missed_reshaping(group));
         let owned = held.iter().filter_map(|(group, _)| group.applied().descriptor());
         let runs = owned.filter(|owned| owned.frozen_for.is_none());
         let runs = runs.map(|owned| partition::bucket_run(owned.table, owned.buckets)).collect();
@@ -270,7 +271,8 @@ impl Saver {
             let confirmed = tokio::time::timeout(BARRIER_TIMEOUT, group.read_barrier()).await;
             matches!(confirmed, Ok(Ok(()))).then_some(group)
         }));
-        let confirmed = confirmed.await.into_iter().flatten();
+        let confirmed =
+            confirmed.await.into_iter().flatten().filter(|group| !self.groups.has_missed_reshaping(group));
         let groups: Vec<_> = confirmed.map(|group| (group.applied().descriptor(), group)).collect();
         if groups.is_empty() {
             return Ok(Vec::new());

@@ -21,7 +21,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, RwLock};
-use placement::{NodeId, Partition, PartitionId, ReplicaId, Revision};
+use placement::{Epoch, NodeId, Partition, PartitionId, ReplicaId, Revision};
 use proto::v1::{SnapshotHead, SnapshotProgress};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -156,6 +156,8 @@ struct AppliedMap {
     revision: Revision,
     /// The replicas of this node, and those of partitions that are about to be split off.
     replicas: HashSet<(PartitionId, ReplicaId)>,
+    /// The epochs of the partitions with a replica on this node.
+    epochs: HashMap<PartitionId, Epoch>,
 }
 
 /// The origin of a replica, stored in its record: the revision of the map, and the initial state.
@@ -303,7 +305,8 @@ impl Groups {
                 self.destroy(&group).await?;
             }
         }
-        *self.applied_map.lock() = AppliedMap { revision: map.revision(), replicas };
+        let epochs = desired.keys().filter_map(|id| Some((*id, map.bootstrap(*id)?.epoch))).collect();
+        *self.applied_map.lock() = AppliedMap { revision: map.revision(), replicas, epochs };
         self.has_waiting_replicas.store(wait, Ordering::Release);
         self.awaits_restores.store(false, Ordering::Release);
         let missing = desired.into_values().filter(|(partition, _)| self.get(partition.id).is_none());
@@ -323,6 +326,13 @@ impl Groups {
         simulation::check(|| self.assert_one_owner_per_bucket());
         self.initialize_new_groups(map).await;
         Ok(())
+    }
+
+    /// Whether a replica lacks a split or merge of the map. A leader does only during a recovery, and may then have
+    /// old data of buckets that belong to another partition.
+    pub fn has_missed_reshaping(&self, group: &Group) -> bool {
+        let listed = self.applied_map.lock().epochs.get(&group.group).copied();
+        group.applied().descriptor().zip(listed).is_some_and(|(owned, listed)| owned.epoch < listed)
     }
 
     /// Whether the same map must be applied again: a group waits to be initialized, or a replica to be

@@ -4,14 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use placement::{NodeId, NodeState, Partition, PartitionId, ReplicaId, Revision};
+use placement::{Bucket, Epoch, NodeId, NodeState, Partition, PartitionId, ReplicaId, Revision};
 use proto::convert;
 use proto::failure::{self, rejected};
 use proto::v1::meta_command::Command;
-use proto::v1::{Failure, GroupReport, PartitionRecovery, RecoverRequest, RecoverResponse, StartRecovery};
+use proto::v1::{Failure, PartitionRecovery, RecoverRequest, RecoverResponse, StartRecovery};
 use state_machine::meta::MetaState;
 use state_machine::meta::rebalancing;
-use state_machine::meta::recovery::{Survivor, plan_recovery};
+use state_machine::meta::recovery::{Survivor, absorbed_neighbour, plan_recovery};
 
 use crate::control::meta_client::MetaClient;
 use crate::control::meta_leader::{ClusterView, MetaLeader, REPORT_TIMEOUT};
@@ -33,7 +33,7 @@ impl PartitionRecoveries {
         self.check_moves(&state, &view, &lost).await?;
 
         let policy = rebalancing::policy(&state, &view.observed());
-        let mut partitions = plan_recovery(&state, &lost, &policy, survivors(&view));
+        let mut partitions = plan_recovery(&state, &lost, &policy, survivors(&state, &view));
         let ids = partitions.iter().map(|plan| PartitionId(plan.partition));
         let revision = state.last_change(ids);
         let is_started = partitions.is_empty() && lost.iter().all(|node| is_removed(&state, *node));
@@ -156,22 +156,26 @@ fn check_responses(state: &MetaState, view: &ClusterView, lost: &BTreeSet<NodeId
 }
 
 /// Finds the replicas of a partition that have data, in the reports of the nodes that are alive.
-fn survivors(view: &ClusterView) -> impl Fn(&Partition) -> Vec<Survivor> {
+fn survivors(state: &MetaState, view: &ClusterView) -> impl Fn(&Partition) -> Vec<Survivor> {
     let reports = view.alive().into_iter().filter_map(|node| view.reports().last_report(node));
-    let groups = reports.flat_map(|last| &last.report.groups);
+    let groups = reports.flat_map(|last| last.report.groups.iter().map(|group| (group, &last.report.groups)));
     // A replica without a configuration has received nothing yet.
-    let groups = groups.filter(|group| group.joint || !group.voters.is_empty());
-    let groups: HashMap<ReplicaId, &GroupReport> =
-        groups.map(|group| (ReplicaId(group.replica), group)).collect();
+    let groups = groups.filter(|(group, _)| group.joint || !group.voters.is_empty());
+    let groups: HashMap<_, _> = groups.map(|found| (ReplicaId(found.0.replica), found)).collect();
     move |partition| {
         let found = partition.replicas.iter().filter_map(|replica| {
-            let group = groups.get(&replica.id)?;
+            let (group, neighbours) = groups.get(&replica.id)?;
+            let owned = group.descriptor?;
+            let absorbed = absorbed_neighbour(state, partition.id, owned, neighbours);
+            let last_bucket = absorbed.map_or(owned, |(_, upper)| upper).last_bucket;
             Some(Survivor {
                 last_term: group.last_term,
                 last_index: group.last_index,
                 clock_ms: group.clock_ms,
                 replica: replica.id,
                 node: replica.node,
+                epoch: Epoch(owned.epoch),
+                last_bucket: Bucket(u16::try_from(last_bucket).ok()?),
             })
         });
         found.collect()

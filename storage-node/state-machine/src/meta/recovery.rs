@@ -3,6 +3,7 @@
 //! ```text
 //!   StartRecovery    removes the lost nodes, and names the surviving replica of each partition
 //!        │ the surviving replica becomes the only voter of its group
+//!        │ it makes up for the splits and merges that it has missed
 //!        ▼
 //!   RecordRecovery   the map lists only this replica; moves add the others
 //! ```
@@ -13,18 +14,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{
-    Epoch, NodeId, NodeState, Partition, PartitionId, Policy, Replica, ReplicaId, Revision, Role, TableId,
-    place_table,
+    Bucket, Epoch, NodeId, NodeState, Partition, PartitionId, Policy, Replica, ReplicaId, Revision, Role,
+    TableId, place_table,
 };
 use proto::convert;
 use proto::v1::cluster_event::Kind;
 use proto::v1::pending_merge::Stage;
 use proto::v1::{MoveStage, PartitionRecovery, RecordRecovery, StartRecovery};
 
+pub use self::catch_up::{CatchUp, absorbed_neighbour, next_catch_up};
 use super::records::RecordKey;
 use super::rejection::Rejection;
 use super::state::{BootstrapData, CommandOutcome, MetaState, MoveId, MoveRecord};
 use crate::partition::versions::version_floor;
+
+mod catch_up;
 
 /// The last log position and the clock of a surviving replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +41,10 @@ pub struct Survivor {
     pub clock_ms: u64,
     pub replica: ReplicaId,
     pub node: NodeId,
+    /// The epoch of its descriptor.
+    pub epoch: Epoch,
+    /// The last bucket whose data it has, also in a frozen partition that it has yet to absorb.
+    pub last_bucket: Bucket,
 }
 
 /// How a partition continues.
@@ -96,6 +104,9 @@ impl MetaState {
             self.mark_changed(RecordKey::Partition(id));
             self.count_partitions(table);
         }
+        for plan in start.partitions.iter().filter(|plan| plan.missed_reshaping) {
+            self.raise_epoch_for_catch_up(PartitionId(plan.partition));
+        }
         for (id, continuation) in planned {
             match continuation {
                 Continuation::Survivor(replica) => {
@@ -125,6 +136,7 @@ impl MetaState {
                 false => reject(&format!("partition {id} is not being recovered from replica {survivor}")),
             };
         }
+        bootstrap.reshaped_at = record.reshaped_at.unwrap_or(bootstrap.reshaped_at);
         partition.replicas.retain(|replica| replica.id == survivor);
         partition.replicas.iter_mut().for_each(|replica| replica.role = Role::Voter);
         partition.epoch.0 += 1;
@@ -267,7 +279,13 @@ pub fn plan_recovery(
     let affected: Vec<&Partition> = state.without_majority(lost).collect();
     let usable = |partition: &Partition| {
         let found = survivors(partition).into_iter();
-        found.filter(|survivor| !state.is_lost(survivor.node, lost)).collect::<Vec<_>>()
+        let has_all_buckets = |survivor: &Survivor| {
+            !state.is_behind(partition, survivor) || survivor.last_bucket >= partition.buckets.last
+        };
+        found
+            .filter(|survivor| !state.is_lost(survivor.node, lost))
+            .filter(has_all_buckets)
+            .collect::<Vec<_>>()
     };
     // The longest log comes first, because it loses the fewest writes.
     let rank = |it: &Survivor| (it.last_term, it.last_index, !policy.full.contains(&it.node), *it);
@@ -282,6 +300,7 @@ pub fn plan_recovery(
             chosen.insert(upper.id, same);
         }
     }
+    catch_up::add_missed_children(state, &affected, &mut chosen);
     let mut empty: BTreeMap<TableId, usize> = BTreeMap::new();
     for partition in affected.iter().filter(|partition| !chosen.contains_key(&partition.id)) {
         *empty.entry(partition.table).or_default() += 1;
@@ -302,6 +321,7 @@ pub fn plan_recovery(
                 table,
                 clock_ms: survivor.clock_ms,
                 new_nodes: Vec::new(),
+                missed_reshaping: state.is_behind(partition, survivor),
             },
             None => {
                 let nodes = places.get_mut(&partition.table).and_then(Vec::pop).unwrap_or_default();

@@ -61,11 +61,18 @@ impl PartitionState {
             return Ok(false);
         }
         let Some(upper) = self.upper_part(split) else { return Ok(false) };
-        let Some(replicas) = replicas_of(split) else { return Ok(false) };
+        let is_discarded = split.child == 0;
+        let Some(replicas) = replicas_of(split).or_else(|| is_discarded.then(Vec::new)) else {
+            return Ok(false);
+        };
         let whole = self.descriptor;
         let buckets = BucketRange { first: whole.buckets.first, last: Bucket(upper.first.0 - 1) };
         let epoch = Epoch(split.epoch);
         self.set_descriptor(Descriptor { buckets, epoch, reshaped_at: entry, ..whole });
+        if is_discarded {
+            self.direct.delete_range(keys::data_of(whole.table, upper));
+            return Ok(true);
+        }
         let origin = Origin {
             parent: self.group.0,
             replicas: split.replicas.clone(),

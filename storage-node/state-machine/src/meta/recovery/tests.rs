@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use placement::Move;
 use proto::v1::meta_command::Command;
-use proto::v1::{AdvanceMerge, RecordSplit, RejectionKind, StartMerge, StartSplit};
+use proto::v1::{AdvanceMerge, Descriptor, GroupReport, RecordSplit, RejectionKind, StartMerge, StartSplit};
 
 use super::*;
 use crate::meta::drain::nodes_to_empty;
@@ -22,6 +22,8 @@ fn plan(state: &MetaState, numbers: &[u8]) -> Vec<PartitionRecovery> {
             clock_ms: 1_000,
             replica: replica.id,
             node: replica.node,
+            epoch: state.bootstrap(partition.id).unwrap().epoch,
+            last_bucket: partition.buckets.last,
         };
         partition.replicas.iter().map(survivor).collect()
     })
@@ -46,7 +48,7 @@ fn recover(state: &mut MetaState, numbers: &[u8]) {
 fn finish(state: &mut MetaState) {
     let active = state.active_recoveries().map(|(partition, replica)| (partition.id.0, replica.0));
     for (partition, replica) in active.collect::<Vec<_>>() {
-        must(state, Command::RecordRecovery(RecordRecovery { partition, replica }));
+        must(state, Command::RecordRecovery(RecordRecovery { partition, replica, reshaped_at: None }));
     }
     assert_consistent(state);
 }
@@ -78,8 +80,14 @@ fn a_partition_continues_from_the_replica_with_the_longest_log() {
     finish(&mut state);
     assert_eq!((nodes_of(&state, 1), nodes_of(&state, 3).len()), (vec![node(5)], 3));
     assert_eq!(nodes_to_empty(&state), [node(1)]);
-    assert!(apply(&mut state, Command::RecordRecovery(RecordRecovery { partition: 1, replica })).already);
-    let other = Command::RecordRecovery(RecordRecovery { partition: 1, replica: 99 });
+    assert!(
+        apply(
+            &mut state,
+            Command::RecordRecovery(RecordRecovery { partition: 1, replica, reshaped_at: None })
+        )
+        .already
+    );
+    let other = Command::RecordRecovery(RecordRecovery { partition: 1, replica: 99, reshaped_at: None });
     assert_eq!(rejected(&mut state, other), RejectionKind::RecoveryRejected);
 }
 
@@ -141,12 +149,105 @@ fn a_survivor_on_a_full_disk_continues_only_with_a_longer_log() {
     for (lead, expected) in [(0, 4), (1, 5)] {
         let survivor = |replica: &Replica| {
             let last_index = if replica.node == node(5) { 9 + lead } else { 9 };
-            Survivor { last_term: 1, last_index, clock_ms: 0, replica: replica.id, node: replica.node }
+            Survivor {
+                last_term: 1,
+                last_index,
+                clock_ms: 0,
+                replica: replica.id,
+                node: replica.node,
+                epoch: Epoch(1),
+                last_bucket: Bucket(63),
+            }
         };
         let survivors = |partition: &Partition| partition.replicas.iter().map(survivor).collect();
         let plan = plan_recovery(&state, &lost(&[1, 2, 3]), &policy, survivors);
         assert_eq!(plan[0].node, convert::node_bytes(node(expected)));
     }
+}
+
+fn split(state: &mut MetaState, partition: u64, first_bucket: u32) {
+    let child = state.counters.partition;
+    must(state, Command::StartSplit(StartSplit { partition, first_bucket }));
+    must(state, Command::RecordSplit(RecordSplit { partition, child, log_index: 70 }));
+}
+
+/// Recovers from node 3, whose partition 1 has epoch 1 and data up to a bucket. Returns its commands as text.
+fn catch_up(
+    state: &mut MetaState,
+    own_last: u16,
+    frozen: &[GroupReport],
+    with_majority: &[u64],
+) -> Vec<String> {
+    for partition in with_majority {
+        let replicas = &mut state.map.partitions.get_mut(&PartitionId(*partition)).unwrap().replicas;
+        replicas[0].node = node(4);
+        replicas[1].node = node(5);
+    }
+    let last_bucket = frozen.first().map_or(own_last, |upper| upper.descriptor.unwrap().last_bucket as u16);
+    let planned = plan_recovery(state, &lost(&[1, 2]), &Policy::default(), |partition| {
+        let replica = partition.replica_on(node(3)).filter(|_| partition.id == PartitionId(1));
+        let survivor = |replica: &Replica| Survivor {
+            last_term: 1,
+            last_index: 5,
+            clock_ms: 0,
+            replica: replica.id,
+            node: replica.node,
+            epoch: Epoch(1),
+            last_bucket: Bucket(last_bucket),
+        };
+        replica.map(survivor).into_iter().collect()
+    });
+    assert!(planned.iter().all(|plan| plan.replica != 0 && plan.missed_reshaping), "{planned:?}");
+    let command = start(state, &[1, 2], planned);
+    must(state, command);
+    let partition = &state.map().partitions[&PartitionId(1)];
+    let mut owned = Descriptor { last_bucket: own_last.into(), epoch: 1, ..Descriptor::default() };
+    let mut commands = Vec::new();
+    while let Some(command) = next_catch_up(state, partition, node(3), owned, frozen) {
+        assert!(commands.len() < 10, "{commands:?}");
+        let (text, epoch, last_bucket) = match command {
+            CatchUp::Absorb(it) => (format!("absorb {}", it.source), it.epoch, it.last_bucket),
+            CatchUp::Split(it) => {
+                (format!("{} to {}", it.first_bucket, it.child), it.epoch, it.first_bucket - 1)
+            }
+            CatchUp::Thaw(it) => ("thaw".to_owned(), it.epoch, owned.last_bucket),
+        };
+        commands.push(text);
+        owned = Descriptor { last_bucket, epoch, ..owned };
+    }
+    let listed = state.bootstrap(partition.id).unwrap();
+    assert_eq!((owned.epoch, owned.last_bucket), (listed.epoch.0, listed.buckets.last.0.into()));
+    commands
+}
+
+#[test]
+fn a_survivor_makes_up_for_the_splits_that_it_has_missed() {
+    let mut state = cluster(5);
+    must(&mut state, table("orders", &[&[1, 2, 3]]));
+    split(&mut state, 1, 32);
+    split(&mut state, 2, 48);
+    split(&mut state, 1, 16);
+    let all = catch_up(&mut state.clone(), 63, &[], &[]);
+    assert_eq!(all, ["thaw", "48 to 3", "32 to 2", "16 to 4", "thaw"]);
+    let beside_newer_data = catch_up(&mut state, 63, &[], &[2]);
+    assert_eq!(beside_newer_data, ["thaw", "48 to 3", "32 to 0", "16 to 4", "thaw"]);
+}
+
+#[test]
+fn a_survivor_absorbs_a_frozen_partition_only_once() {
+    let mut state = cluster(5);
+    must(&mut state, table("orders", &[&[1, 2, 3], &[1, 2, 3]]));
+    must(&mut state, Command::StartMerge(StartMerge { partition: 1, source: 2 }));
+    let stages = [Stage::Gathering, Stage::Freezing, Stage::Absorbing, Stage::Merged];
+    for (from, to) in stages.into_iter().zip(stages.into_iter().skip(1)) {
+        let epoch = state.next_epoch(PartitionId(2)).0;
+        let advance = AdvanceMerge { source: 2, from: from.into(), to: to.into(), log_index: 60, epoch };
+        must(&mut state, Command::AdvanceMerge(advance));
+    }
+    split(&mut state, 1, 32);
+    let upper = Descriptor { first_bucket: 32, last_bucket: 63, frozen_for: 1, ..Descriptor::default() };
+    let frozen = GroupReport { partition: 2, descriptor: Some(upper), ..GroupReport::default() };
+    assert_eq!(catch_up(&mut state, 31, &[frozen], &[]), ["absorb 2", "thaw", "32 to 3", "thaw"]);
 }
 
 #[test]
