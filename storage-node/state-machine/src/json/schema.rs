@@ -27,6 +27,8 @@ const MAX_PATTERN_BYTES: usize = 1 << 20;
 const MAX_ALL_PATTERNS_BYTES: usize = 8 << 20;
 /// The most memory of a compiled schema with full caches. It allows about 100 simple patterns.
 const MAX_MEMORY_BYTES: usize = 128 << 20;
+/// The most memory of the copies that a validator may keep of its subschemas.
+const MAX_COPIED_BYTES: usize = 32 << 20;
 /// The least memory that a compiled pattern counts as.
 const MIN_PATTERN_BYTES: usize = 4 << 10;
 /// The cache of a lazy DFA. With too many states for it, `regex` uses a slower algorithm.
@@ -68,7 +70,7 @@ impl Schema {
             return Err("a schema must be an object, true or false".to_owned());
         }
         let mut measure = SizeCheck { root: &schema, known: HashMap::new(), expanding: Vec::new(), depth: 0 };
-        let Size { parts, passes, .. } = measure.size(&schema, Members::RootKeywords)?;
+        let Size { parts, passes, copied_bytes, .. } = measure.size(&schema, Members::RootKeywords)?;
         let patterns = patterns_of(&schema);
         let pattern_bytes = MAX_PATTERN_BYTES.min(MAX_ALL_PATTERNS_BYTES / patterns.len().max(1));
         let validator = jsonschema::options()
@@ -88,7 +90,7 @@ impl Schema {
         let turn = (!patterns.is_empty()).then(Mutex::default);
         let distinct: BTreeSet<_> = patterns.into_iter().collect();
         let of_patterns: usize = distinct.into_iter().map(|pattern| memory_of(pattern, pattern_bytes)).sum();
-        let memory_bytes = PART_BYTES * parts + TEXT_FACTOR * text.len() + of_patterns;
+        let memory_bytes = PART_BYTES * parts + copied_bytes + TEXT_FACTOR * text.len() + of_patterns;
         if memory_bytes > MAX_MEMORY_BYTES {
             return Err(format!(
                 "the patterns of the schema can take {} MiB, and the limit is {} MiB: use fewer or shorter ones, and \
@@ -152,6 +154,19 @@ fn tree_bytes(value: Json<'_>) -> usize {
         _ => 0,
     });
     bytes.sum()
+}
+
+/// The memory of a copy of a parsed value.
+fn copy_bytes(value: &Value) -> usize {
+    match value {
+        Value::Array(elements) => elements.iter().map(|element| ELEMENT_BYTES + copy_bytes(element)).sum(),
+        Value::Object(members) => {
+            let members = members.iter().map(|(name, member)| MEMBER_BYTES + name.len() + copy_bytes(member));
+            OBJECT_BYTES + members.sum::<usize>()
+        }
+        Value::String(text) => text.len(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
 }
 
 fn patterns_of(schema: &Value) -> Vec<&str> {
@@ -228,6 +243,8 @@ struct Size {
     levels: usize,
     /// The most subschemas that apply to one byte of a value.
     passes: usize,
+    /// The memory of a copy of each subschema. Keywords such as `not` and `enum` keep one.
+    copied_bytes: usize,
 }
 
 /// The meaning of the members of an object.
@@ -244,7 +261,7 @@ enum Members {
 
 impl<'a> SizeCheck<'a> {
     fn size(&mut self, value: &'a Value, members: Members) -> Result<Size, String> {
-        let mut size = Size { parts: 1, levels: 0, passes: usize::from(value.is_boolean()) };
+        let mut size = Size { levels: 0, passes: usize::from(value.is_boolean()), ..Size::LEAF };
         self.depth += 1;
         self.check_levels(0)?;
         match value {
@@ -264,7 +281,10 @@ impl<'a> SizeCheck<'a> {
                 if matches!(members, Members::Keywords | Members::RootKeywords) {
                     // Such a keyword evaluates the others again.
                     let is_repeated = named.keys().any(|name| name.starts_with("unevaluated"));
-                    size.passes = size.passes.saturating_add(1).saturating_mul(1 + usize::from(is_repeated));
+                    let factor = 1 + usize::from(is_repeated);
+                    size.passes = size.passes.saturating_add(1).saturating_mul(factor);
+                    size.copied_bytes =
+                        size.copied_bytes.saturating_add(copy_bytes(value)).saturating_mul(factor);
                 }
             }
             _ => {}
@@ -275,16 +295,24 @@ impl<'a> SizeCheck<'a> {
                 "the schema has more than {MAX_PARTS} parts after its references are expanded"
             ));
         }
+        if size.copied_bytes > MAX_COPIED_BYTES {
+            return Err(format!(
+                "the schema can take more than {} MiB: nest it less deeply, or use fewer values in its enums",
+                MAX_COPIED_BYTES >> 20
+            ));
+        }
         Ok(Size { levels: size.levels + 1, ..size })
     }
 
     fn keyword(&mut self, name: &str, member: &'a Value, members: Members) -> Result<Size, String> {
         match (name, member) {
             // These keywords contain data, not schemas.
-            ("enum", Value::Array(values)) => {
-                Ok(Size { parts: 1, levels: 1, passes: values.len() / ENUM_VALUES_PER_PASS })
-            }
-            ("const" | "enum" | "default" | "examples", _) => Ok(Size { parts: 1, levels: 1, passes: 0 }),
+            ("enum", Value::Array(values)) => Ok(Size {
+                passes: values.len() / ENUM_VALUES_PER_PASS,
+                copied_bytes: copy_bytes(member),
+                ..Size::LEAF
+            }),
+            ("const" | "enum" | "default" | "examples", _) => Ok(Size::LEAF),
             ("properties", _) => self.size(member, Members::Properties),
             ("$defs" | "definitions", _) => Ok(Size { passes: 0, ..self.size(member, Members::Schemas)? }),
             ("patternProperties" | "dependentSchemas" | "dependencies", _) => {
@@ -343,12 +371,15 @@ impl<'a> SizeCheck<'a> {
 }
 
 impl Size {
+    const LEAF: Self = Self { parts: 1, levels: 1, passes: 0, copied_bytes: 0 };
+
     fn add(&mut self, inner: Self, members: Members) {
         self.passes = match members {
             Members::Properties => self.passes.max(inner.passes),
             _ => self.passes.saturating_add(inner.passes),
         };
         self.parts = self.parts.saturating_add(inner.parts);
+        self.copied_bytes = self.copied_bytes.saturating_add(inner.copied_bytes);
         self.levels = self.levels.max(inner.levels);
     }
 }
@@ -359,6 +390,18 @@ mod tests {
 
     fn parse_error(schema: &str) -> String {
         Schema::parse(schema.as_bytes()).expect_err(schema)
+    }
+
+    #[test]
+    fn the_copies_of_subschemas_count() {
+        let values = vec![r#"[{"":{"":{"":0}}}]"#; 500].join(",");
+        let nested =
+            |levels| format!(r#"{}{{"enum":[{values}]}}{}"#, r#"{"not":"#.repeat(levels), "}".repeat(levels));
+        let mut schema = None;
+        let heap =
+            allocation_counter::measure(|| schema = Some(Schema::parse(nested(10).as_bytes()).unwrap()));
+        assert!(heap.bytes_current as usize <= schema.unwrap().memory_bytes(), "{heap:?}");
+        assert!(parse_error(&nested(110)).contains("more than 32 MiB"));
     }
 
     fn check(schema: &str, value: &str) -> Result<(), String> {
