@@ -10,7 +10,7 @@
 //!   changes        table │ bucket │ 3 │ last revision u64    changes of one entry to the bucket
 //!   index entry    table │ bucket │ 4 │ index u32 │ 1 │ value as `index::value` encodes it │ key
 //!   index claim    table │ bucket │ 4 │ index u32 │ 2 │ length u16 │ {tag} │ value      the owner's key
-//!   tree node      table │ bucket │ 5 │ length u32 │ key │ number u64                  of a collection
+//!   tree node      table │ bucket │ 5 │ length u32 │ key or its digest │ number u64    of a collection
 //!   request id     table │ bucket │ 6 │ period u64 │ id                                a stored response
 //!
 //! reserved table 0, bucket 0
@@ -23,11 +23,17 @@
 //! data is one key range, and an ordered scan merges one sorted iterator per bucket. A table that
 //! stays in one partition has all items in its first bucket: see [`crate::partition::layout`].
 
+use std::borrow::Cow;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use placement::{Bucket, BucketRange, PartitionId, TableId};
+use sha2::{Digest as _, Sha256};
 
 /// The length of the table, the bucket and the kind.
 pub const PREFIX_BYTES: usize = 4 + 2 + 1;
+/// The tree nodes of a longer key have its digest. RocksDB keeps the bounds of all range deletions in memory, so these
+/// must be small beside the data that they delete.
+pub const MAX_OWNER_BYTES: usize = 128;
 const ITEM: u8 = 1;
 const EXPIRY: u8 = 2;
 const CHANGES: u8 = 3;
@@ -202,11 +208,17 @@ pub fn items_of(table: TableId, bucket: Bucket) -> KeyRange {
 
 /// A tree node of the collection under a key.
 pub fn tree_node(table: TableId, bucket: Bucket, key: &[u8], number: u64) -> Bytes {
-    let mut out = head(table.0, bucket.0, TREE_NODE, 4 + key.len() + 8);
+    let owner = tree_node_owner(key);
+    let mut out = head(table.0, bucket.0, TREE_NODE, 4 + owner.len() + 8);
     out.put_u32(u32::try_from(key.len()).unwrap_or(u32::MAX));
-    out.put_slice(key);
+    out.put_slice(&owner);
     out.put_u64(number);
     out.freeze()
+}
+
+/// What stands for a user's key in the keys of its tree nodes.
+pub fn tree_node_owner(key: &[u8]) -> Cow<'_, [u8]> {
+    if key.len() <= MAX_OWNER_BYTES { key.into() } else { Sha256::digest(key).to_vec().into() }
 }
 
 /// Whether it is the key of a tree node.
@@ -214,7 +226,7 @@ pub fn is_tree_node(key: &[u8]) -> bool {
     key.get(PREFIX_BYTES - 1) == Some(&TREE_NODE)
 }
 
-/// The user's key and the number in the key of a tree node.
+/// The [owner](tree_node_owner) and the number in the key of a tree node.
 pub fn parse_tree_node(record: &[u8]) -> Option<(&[u8], u64)> {
     let (key, number) = record.get(PREFIX_BYTES + 4..)?.split_last_chunk()?;
     is_tree_node(record).then_some((key, u64::from_be_bytes(*number)))

@@ -54,5 +54,31 @@ pub fn truncation_bytes(key: &[u8], old_count: u64, new_count: u64) -> usize {
 
 fn single_delete_bytes(key: &[u8], old_count: u64, new_count: u64) -> usize {
     let count = usize::try_from(old_count.saturating_sub(new_count)).unwrap_or(usize::MAX);
-    count.saturating_mul(DELETE_OVERHEAD_BYTES + key.len())
+    count.saturating_mul(DELETE_OVERHEAD_BYTES + key.len().min(keys::MAX_OWNER_BYTES))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Change;
+
+    #[test]
+    fn a_range_deletion_is_small_and_replaces_many_deletes_with_any_key() {
+        for key in [vec![b'k'], vec![b'k'; keys::MAX_OWNER_BYTES], vec![b'k'; 4_000]] {
+            let delete = |count| {
+                let mut changes = Changes::default();
+                StoredTreeNodes { table: TableId(1), bucket: Bucket(0), key: &key }.truncate(
+                    count,
+                    0,
+                    &mut changes,
+                );
+                changes.changes
+            };
+            assert_eq!(delete(128).len(), 128);
+            let [Change::DeleteRange(range)] = &delete(1_000)[..] else {
+                panic!("there is no range deletion")
+            };
+            assert!(range.start.len() + range.end.len() < 300);
+        }
+    }
 }

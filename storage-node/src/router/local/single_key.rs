@@ -47,7 +47,7 @@ impl StateView for SingleKey<'_> {
             return Ok(self.item.get_or_init(|| (key.to_vec(), found)).1.clone());
         };
         keys::parse_tree_node(key)
-            .filter(|(owner, _)| *owner == keys::user_key(item_key))
+            .filter(|(owner, _)| **owner == *keys::tree_node_owner(keys::user_key(item_key)))
             .ok_or(StateError::WouldBlock)?;
         let tree_node = self.read(key)?;
         if self.read(item_key)? == *item { Ok(tree_node) } else { Err(StateError::WouldBlock) }

@@ -69,7 +69,7 @@ impl StoredBytes {
     }
 
     fn of_key(&mut self, key: &[u8]) -> &mut KeyBytes {
-        self.keys.entry(key.to_vec()).or_default()
+        self.keys.entry(keys::tree_node_owner(key).into_owned()).or_default()
     }
 }
 

@@ -99,7 +99,7 @@ impl Draft {
         };
         let written = (key.clone(), 0)..=(key.clone(), last_write.tree_node_count());
         for ((_, number), tree_node) in self.unit_tree_nodes.range(written) {
-            growth.data += record_bytes(key, tree_node.content.as_deref());
+            growth.data += tree_node_bytes(key, tree_node.content.as_deref());
             growth.history += self.changed_tree_node_bytes(tree_node.content.as_deref());
             if *number <= old_tree_node_count {
                 growth.data -= self.committed_tree_node_bytes(key, *number, view)?;
@@ -152,13 +152,17 @@ impl Draft {
                 view.state.get(&keys::tree_node(view.descriptor.table, view.bucket_of(key), key, number))?
             }
         };
-        Ok(record_bytes(key, content.as_deref()))
+        Ok(tree_node_bytes(key, content.as_deref()))
     }
 }
 
 /// An entry in the expiry index does not count: a TTL is a way to free space, and each item has at most one.
 fn item_bytes(key: &[u8], item: Option<&StoredItem>) -> isize {
     record_bytes(key, item.map(|item| &item.value[..]))
+}
+
+fn tree_node_bytes(key: &[u8], content: Option<&[u8]>) -> isize {
+    record_bytes(&keys::tree_node_owner(key), content)
 }
 
 fn record_bytes(key: &[u8], content: Option<&[u8]>) -> isize {
