@@ -10448,9 +10448,8 @@ pub struct Pong {
     /// A random number that is drawn at the start of the process, so that a restart is noticed.
     #[prost(uint64, tag = "1")]
     pub process: u64,
-    /// Leaders of partitions with a replica on this node must reject writes that add data.
-    #[prost(bool, tag = "2")]
-    pub disk_nearly_full: bool,
+    #[prost(enumeration = "DiskLevel", tag = "2")]
+    pub disk: i32,
     /// How long the heartbeats of the leaders on this node wait for their turn.
     #[prost(uint32, tag = "3")]
     pub heartbeat_delay_ms: u32,
@@ -11966,6 +11965,38 @@ pub struct ListClientsResponse {
     /// One line for each connection, as in CLIENT LIST.
     #[prost(string, tag = "1")]
     pub lines: ::prost::alloc::string::String,
+}
+/// What the leaders of partitions with a replica on a disk must reject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DiskLevel {
+    Normal = 0,
+    /// Writes that add data.
+    NearlyFull = 1,
+    /// All but deletes of whole keys. A rewritten value takes its space twice until a compaction.
+    Critical = 2,
+}
+impl DiskLevel {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Normal => "DISK_LEVEL_NORMAL",
+            Self::NearlyFull => "DISK_LEVEL_NEARLY_FULL",
+            Self::Critical => "DISK_LEVEL_CRITICAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DISK_LEVEL_NORMAL" => Some(Self::Normal),
+            "DISK_LEVEL_NEARLY_FULL" => Some(Self::NearlyFull),
+            "DISK_LEVEL_CRITICAL" => Some(Self::Critical),
+            _ => None,
+        }
+    }
 }
 /// What a Redis client subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -63,8 +63,8 @@ fn next_step(group: &Group, map: &MapCache) -> Option<Step> {
     }
 }
 
-/// A moved item takes its space twice, until a compaction has removed the old record.
+/// Both need space. A moved item takes it twice, until a compaction has removed the old record.
 fn may_propose(router: &Router, group: &Group, step: Step) -> bool {
-    let has_room = || router.full_disk(group).is_none() && group.engine().max_write_rate().is_none();
-    group.is_leader() && (matches!(step, Step::BuildIndex) || has_room())
+    let keeps_up = matches!(step, Step::BuildIndex) || group.engine().max_write_rate().is_none();
+    group.is_leader() && keeps_up && router.full_disk(group).is_none()
 }

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use proto::v1::{Failure, Reason};
+use proto::v1::{DiskLevel, Failure, Reason};
 use proto::{OperationKind, failure};
+use state_machine::partition::execution::NoSpace;
 use tokio::time::Instant;
 
 use super::local::{self, LocalError, PendingResult};
@@ -29,7 +30,7 @@ impl Router {
         // A Redis read that extends a TTL is a write too.
         let may_write = kind.is_write() || matches!(kind, OperationKind::Execute(_));
         let no_space = may_write.then(|| self.no_space(group)).flatten();
-        if let Some(failure) = no_space.as_ref().filter(|_| kind.may_grow()) {
+        if let Some(NoSpace { failure, .. }) = no_space.as_ref().filter(|_| kind.may_grow()) {
             match failure.reason() {
                 Reason::StorageQuota => self.parts.metrics.rejected_by_quota.inc(),
                 _ => self.parts.metrics.writes_rejected_disk.inc(),
@@ -43,8 +44,10 @@ impl Router {
     }
 
     /// Why a partition must not grow. Only the leader decides, because all replicas' nodes report to it.
-    fn no_space(&self, group: &Group) -> Option<Failure> {
-        self.full_disk(group).or_else(|| self.reached_quota(group)).filter(|_| group.is_leader())
+    fn no_space(&self, group: &Group) -> Option<NoSpace> {
+        self.full_disk(group)
+            .or_else(|| self.reached_quota(group).map(NoSpace::from))
+            .filter(|_| group.is_leader())
     }
 
     fn reached_quota(&self, group: &Group) -> Option<Failure> {
@@ -57,12 +60,11 @@ impl Router {
     }
 
     /// The disk of any node with a replica counts: a node that cannot write its log stops.
-    pub(crate) fn full_disk(&self, group: &Group) -> Option<Failure> {
-        let node = match self.parts.disk.is_nearly_full() {
-            true => self.parts.node,
-            false => self.parts.peers.liveness().nearly_full(|| group.nodes())?,
-        };
-        Some(failure::disk_nearly_full(&self.map().name_of(node)))
+    pub(crate) fn full_disk(&self, group: &Group) -> Option<NoSpace> {
+        let own = self.parts.disk.is_nearly_full().then(|| (self.parts.disk.level(), self.parts.node));
+        let (level, node) = own.max(self.parts.peers.liveness().nearly_full(|| group.nodes()))?;
+        let failure = failure::disk_nearly_full(&self.map().name_of(node));
+        Some(NoSpace { failure, allows_only_deletes: level == DiskLevel::Critical })
     }
 }
 

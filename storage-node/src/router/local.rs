@@ -10,7 +10,7 @@ use proto::v1::{Failure, Reason, error_detail::Detail};
 use proto::{OperationKind, ResultKind};
 use state_machine::engine::StateError;
 use state_machine::partition::CommandResult;
-use state_machine::partition::execution::WriteRequest;
+use state_machine::partition::execution::{NoSpace, WriteRequest};
 use tokio::time::Instant;
 
 use super::Router;
@@ -99,7 +99,7 @@ pub fn begin(
     group: &Arc<Group>,
     permit: &Permit,
     kind: OperationKind,
-    no_space: Option<Box<Failure>>,
+    no_space: Option<Box<NoSpace>>,
     deadline: Instant,
 ) -> PendingResult {
     if (kind.is_write() || matches!(kind, OperationKind::Execute(_))) && !group.is_leader() {
@@ -127,7 +127,7 @@ pub fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
 fn begin_write(
     group: &Arc<Group>,
     operation: OperationKind,
-    no_space: Option<Box<Failure>>,
+    no_space: Option<Box<NoSpace>>,
     permit: &Permit,
     deadline: Instant,
 ) -> PendingResult {

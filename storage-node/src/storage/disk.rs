@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
+use proto::v1::DiskLevel;
+
 use super::compaction_headroom;
 
 /// The space for writes between two checks. On a small disk, it is a fraction of the disk instead.
@@ -137,6 +139,15 @@ impl DiskMonitor {
     /// Whether writes must be rejected.
     pub fn is_nearly_full(&self) -> bool {
         self.nearly_full.load(Ordering::Relaxed)
+    }
+
+    /// Which writes must be rejected. The level is critical once half of the node's own reserve is used.
+    pub fn level(&self) -> DiskLevel {
+        match self.is_nearly_full() {
+            false => DiskLevel::Normal,
+            true if self.free_bytes() < reserved_bytes(self.total_bytes()) / 2 => DiskLevel::Critical,
+            true => DiskLevel::NearlyFull,
+        }
     }
 
     /// The limit in percent.

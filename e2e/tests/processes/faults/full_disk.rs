@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use e2e::commands::trilith;
 use e2e::disk::Disk;
 use e2e::workload::Load;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data, limit, until};
@@ -100,6 +101,47 @@ async fn read_snapshots_and_a_watch_give_way_before_the_disk_is_full() -> anyhow
         scan.next_page().await.context("the scan has no page")??;
     }
     scenario.log(format_args!("{rejections} attempts were rejected"));
+    cluster.finish()
+}
+
+/// Neither adds an item, but each would write more than the disk has left.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn new_ttls_and_an_index_build_do_not_fill_a_nearly_full_disk() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("rewrites on a full disk")?;
+    let disk = [Disk::mount(1024)?];
+    let mut cluster = cluster_on(&disk, 1).await?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
+    let mut random = vec![0_u8; 1 << 20];
+    rand::rng().fill(&mut random[..]);
+    let long_key = |number: usize| random[number..][..4_000].to_vec();
+    let numbers = serde_json::to_string(&(0..64).collect::<Vec<_>>())?;
+    let puts = futures::stream::iter(0..4_000)
+        .map(|number| table.put(long_key(number), numbers.clone(), PutOptions::default()));
+    puts.buffer_unordered(16).try_for_each(async |_| Ok(())).await?;
+    // A put waits for space until its deadline.
+    let impatient = table.clone().with_deadline(Duration::from_secs(2));
+    let mut keys = Vec::new();
+    for key in (0..1024).map(|number| format!("key-{number}")) {
+        let put = impatient.put(key.clone(), random.clone(), PutOptions::default()).await;
+        keys.push(key);
+        if put.is_err_and(|error| error.reason() == Some(Reason::DiskFull)) {
+            break;
+        }
+    }
+
+    trilith(&cluster.endpoints(), &["index", "create", "numbers", "$[*]", "--no-wait"]).await?.success()?;
+    for key in &keys {
+        // Most are rejected.
+        let _ = table.command(&["EXPIRE", key, "3600"]).await;
+    }
+    ensure!(cluster.exit_status(0)?.is_none(), "the node has exited");
+    trilith(&cluster.endpoints(), &["index", "drop", "numbers"]).await?.success()?;
+    for key in keys {
+        table.delete(key, None).await?;
+    }
+    until("writes are accepted again", async || Ok(table.put("k", "v", PutOptions::default()).await?))
+        .await?;
     cluster.finish()
 }
 

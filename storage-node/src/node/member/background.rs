@@ -25,9 +25,10 @@ use crate::repair::replicas::Repair;
 use crate::router::MapRefresh;
 use crate::seams::{clock, fatal, threads};
 use crate::storage::StateFiles;
-use crate::storage::disk::SpaceDecline;
+use crate::storage::disk::{DiskMonitor, SpaceDecline};
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECKS_WHILE_NEARLY_FULL: u32 = 10;
 
 impl Member {
     pub(super) fn start_control(self: &Arc<Self>, node: &Arc<Node>, map_refresh: Arc<MapRefresh>) {
@@ -307,6 +308,18 @@ async fn watch_disk(node: Arc<Node>) {
         node.access.report_repeated_refusals();
         node.access.end_expired_logins();
         turn += 1;
-        tokio::time::sleep(DISK_CHECK_INTERVAL).await;
+        wait_for_next_check(&node.disk).await;
+    }
+}
+
+/// Little space is left on a nearly full disk, so its level must be known sooner.
+async fn wait_for_next_check(disk: &DiskMonitor) {
+    if !disk.is_nearly_full() {
+        return tokio::time::sleep(DISK_CHECK_INTERVAL).await;
+    }
+    for _ in 0..CHECKS_WHILE_NEARLY_FULL {
+        tokio::time::sleep(DISK_CHECK_INTERVAL / CHECKS_WHILE_NEARLY_FULL).await;
+        // The periodic check reports errors.
+        let _ = disk.refresh();
     }
 }

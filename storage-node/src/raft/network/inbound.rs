@@ -316,7 +316,7 @@ impl Exchange {
             }
             Some(Body::Ping(_)) => {
                 let cannot_reach_caller = self.shared.reachability.is_failing(self.peer);
-                let pong = self.shared.liveness.pong(self.shared.disk.is_nearly_full(), cannot_reach_caller);
+                let pong = self.shared.liveness.pong(self.shared.disk.level(), cannot_reach_caller);
                 self.respond(route.response(id, Body::Pong(pong)));
             }
             // A removed node may still forward operations, and finish those of its clients.

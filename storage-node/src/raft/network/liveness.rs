@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use placement::NodeId;
-use proto::v1::message::Body;
+use proto::v1::{DiskLevel, message::Body};
 use proto::v1::{Ping, Pong};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -74,7 +74,7 @@ struct NodeLiveness {
     ping_failed: bool,
     ping_in_flight: bool,
     /// Whether the disk is nearly full, by the response to the latest ping. False without one.
-    disk_nearly_full: bool,
+    disk: DiskLevel,
     /// Whether it cannot reach this node, by the same response.
     cannot_reach_this_node: bool,
     /// Whether it lacks processor time, by the same response.
@@ -107,10 +107,10 @@ impl Default for Liveness {
 
 impl Liveness {
     /// The response of this process to a ping.
-    pub fn pong(&self, disk_nearly_full: bool, cannot_reach_caller: bool) -> Pong {
+    pub fn pong(&self, disk: DiskLevel, cannot_reach_caller: bool) -> Pong {
         Pong {
             process: self.process,
-            disk_nearly_full,
+            disk: disk.into(),
             heartbeat_delay_ms: self.heartbeat_delay_ms.load(Ordering::Relaxed),
             cannot_reach_caller,
             is_starved: self.is_starved(),
@@ -162,14 +162,15 @@ impl Liveness {
         Duration::from_millis(self.heartbeat_delay_ms.load(Ordering::Relaxed).into())
     }
 
-    /// Finds a node whose disk is nearly full. Nodes that do not respond are ignored.
-    pub fn nearly_full(&self, nodes: impl FnOnce() -> Vec<NodeId>) -> Option<NodeId> {
+    /// Finds the node with the fullest disk, if it is nearly full. Nodes that do not respond are ignored.
+    pub fn nearly_full(&self, nodes: impl FnOnce() -> Vec<NodeId>) -> Option<(DiskLevel, NodeId)> {
         if self.nearly_full.load(Ordering::Relaxed) == 0 {
             return None;
         }
         let nodes = nodes();
         let seen = self.nodes.lock();
-        nodes.into_iter().find(|node| seen.get(node).is_some_and(|seen| seen.disk_nearly_full))
+        let levels = nodes.into_iter().filter_map(|node| Some((seen.get(&node)?.disk, node)));
+        levels.filter(|(level, _)| *level > DiskLevel::Normal).max()
     }
 
     /// Whether a node has responded within this time, and its latest ping has not failed.
@@ -264,7 +265,7 @@ impl Liveness {
         let seen = all.entry(node).or_default();
         seen.ping_in_flight = false;
         let had_failed = std::mem::replace(&mut seen.ping_failed, answer.is_none());
-        seen.disk_nearly_full = answer.is_some_and(|pong| pong.disk_nearly_full);
+        seen.disk = answer.map_or(DiskLevel::Normal, |pong| pong.disk());
         seen.cannot_reach_this_node = answer.is_some_and(|pong| pong.cannot_reach_caller);
         seen.is_starved = answer.is_some_and(|pong| pong.is_starved);
         if let Some(pong) = answer {
@@ -295,7 +296,7 @@ impl Liveness {
     }
 
     fn count_nearly_full(&self, all: &BTreeMap<NodeId, NodeLiveness>) {
-        let count = all.values().filter(|seen| seen.disk_nearly_full).count();
+        let count = all.values().filter(|seen| seen.disk > DiskLevel::Normal).count();
         self.nearly_full.store(count, Ordering::Relaxed);
     }
 }
@@ -412,18 +413,21 @@ mod tests {
         let full = NodeId(Uuid::from_u128(1));
         let other = NodeId(Uuid::from_u128(2));
         let find_full = || liveness.nearly_full(|| vec![other, full]);
-        let respond = |node, disk_nearly_full| {
-            liveness.record_pong(node, clock::now(), Some(Pong { disk_nearly_full, ..pong(7) }));
+        let respond = |node, disk: DiskLevel| {
+            liveness.record_pong(node, clock::now(), Some(Pong { disk: disk.into(), ..pong(7) }));
         };
         assert_eq!(find_full(), None);
-        respond(full, true);
-        respond(other, false);
-        assert_eq!(find_full(), Some(full));
+        respond(full, DiskLevel::NearlyFull);
+        respond(other, DiskLevel::Normal);
+        assert_eq!(find_full(), Some((DiskLevel::NearlyFull, full)));
+        respond(other, DiskLevel::Critical);
+        assert_eq!(find_full(), Some((DiskLevel::Critical, other)));
+        respond(other, DiskLevel::Normal);
         assert_eq!(liveness.nearly_full(|| vec![other]), None, "other nodes are not affected");
         liveness.record_pong(full, clock::now(), None);
         assert_eq!(find_full(), None, "a node that is down does not block writes");
-        respond(full, true);
-        respond(full, false);
+        respond(full, DiskLevel::NearlyFull);
+        respond(full, DiskLevel::Normal);
         assert_eq!(find_full(), None);
     }
 
@@ -433,7 +437,11 @@ mod tests {
         for starved in 0..2 {
             let sides = [Liveness::default(), Liveness::default()];
             let is_slow = |responds: bool| {
-                sides[0].record_pong(node, clock::now(), responds.then(|| sides[1].pong(false, false)));
+                sides[0].record_pong(
+                    node,
+                    clock::now(),
+                    responds.then(|| sides[1].pong(DiskLevel::Normal, false)),
+                );
                 sides[0].is_slow(node)
             };
             assert!(!is_slow(true));

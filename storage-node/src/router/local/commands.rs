@@ -18,7 +18,7 @@ use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason};
 use proto::{OperationKind, ResultKind};
 use state_machine::engine::{PinnedState, StateEngine, StateResult, StateView};
 use state_machine::partition::descriptor::Descriptor;
-use state_machine::partition::execution::{self, Host, Interruption, ReadView, Tier, WriteRequest};
+use state_machine::partition::execution::{self, Host, Interruption, NoSpace, ReadView, Tier, WriteRequest};
 use state_machine::partition::overlay::read_item;
 use state_machine::partition::read::Clocks;
 use tokio::time::{Instant, timeout_at};
@@ -69,7 +69,7 @@ pub(super) fn begin(
     group: &Arc<Group>,
     permit: &Permit,
     request: Box<ExecuteRequest>,
-    no_space: Option<Box<Failure>>,
+    no_space: Option<Box<NoSpace>>,
     deadline: Instant,
 ) -> PendingResult {
     let fail = |error| std::future::ready(Err(error)).boxed();

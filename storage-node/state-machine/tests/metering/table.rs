@@ -142,7 +142,8 @@ impl Table {
 
     /// Evaluates and applies a request.
     pub fn run(&mut self, operation: OperationKind, is_full: bool) -> Outcome {
-        let no_space = is_full.then(|| Box::new(Failure::new(Reason::StorageQuota, "the table is full")));
+        let no_space =
+            is_full.then(|| Box::new(Failure::new(Reason::StorageQuota, "the table is full").into()));
         let requests = [WriteRequest::Operation { operation, user: 0, no_space }];
         let (mut entry, evaluation) = measure(|| {
             self.partition.evaluate(

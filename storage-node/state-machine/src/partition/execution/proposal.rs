@@ -21,11 +21,24 @@ pub enum WriteRequest {
         operation: OperationKind,
         /// The id of the user, whose shares the write uses. It grants no right.
         user: u64,
-        /// Why the data must not grow: a disk is nearly full, or the table has reached its quota.
-        no_space: Option<Box<Failure>>,
+        no_space: Option<Box<NoSpace>>,
     },
     /// Removes those of these keys that have expired, as far as they fit into one entry.
     Expire(Vec<Bytes>),
+}
+
+/// Why the data must not grow: a disk is nearly full, or the table has reached its quota.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NoSpace {
+    pub failure: Failure,
+    /// The disk has no room for rewritten values either, whose old versions stay until a compaction.
+    pub allows_only_deletes: bool,
+}
+
+impl From<Failure> for NoSpace {
+    fn from(failure: Failure) -> Self {
+        Self { failure, allows_only_deletes: false }
+    }
 }
 
 impl Proposal {

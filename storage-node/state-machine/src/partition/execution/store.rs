@@ -16,7 +16,7 @@ use super::draft::{Draft, EffectSize, ItemChange, LOOKUP_BYTES};
 use super::meter::{
     Cost, MAX_DERIVED_BYTES, MAX_WRITTEN_BYTES, Meter, MeteredResult, Stop, Tier, check_limit,
 };
-use super::{Interruption, ReadView};
+use super::{Interruption, NoSpace, ReadView};
 use crate::engine::StateError;
 use crate::item::{self, StoredItem};
 use crate::keys::{self, KeyRange};
@@ -49,7 +49,7 @@ pub(super) struct PartitionStore<'a> {
 pub(super) struct Writer<'a> {
     pub draft: &'a mut Draft,
     /// Why the data must not grow: a disk is nearly full, or the table has reached its quota.
-    pub no_space: Option<&'a Failure>,
+    pub no_space: Option<&'a NoSpace>,
     /// The growth of the partition since it has no space.
     pub growth_bytes: &'a Cell<usize>,
     /// Whether the response of the current operation is stored for its request id.
@@ -75,7 +75,7 @@ impl Writer<'_> {
 
     /// The error if the table has no space for the request id of an operation that deletes nothing.
     pub fn no_space_for_request_id(&self, growth_bytes: usize) -> Option<&Failure> {
-        self.no_space.filter(|_| {
+        self.no_space.map(|no_space| &no_space.failure).filter(|_| {
             self.stores_request_id && growth_bytes + MAX_REQUEST_ID_BYTES > GROWTH_ALLOWANCE_BYTES
         })
     }
@@ -98,7 +98,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     pub fn no_space(&self) -> Option<&'a Failure> {
-        self.writer.as_ref()?.no_space
+        Some(&self.writer.as_ref()?.no_space?.failure)
     }
 
     /// The size of the changes so far.
@@ -115,7 +115,10 @@ impl<'a> PartitionStore<'a> {
     /// Keeps the changes, unless they need space that the table does not have.
     pub fn commit(&mut self) -> MeteredResult<()> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
-        if let Some(failure) = writer.no_space {
+        if let Some(NoSpace { failure, allows_only_deletes }) = writer.no_space {
+            if *allows_only_deletes && writer.draft.stores_item() {
+                return Err(failure.clone().into());
+            }
             let growth = writer.draft.growth(self.view, writer.growth_bytes.get(), &self.meter)?;
             let total = writer.growth_bytes.get().saturating_add_signed(growth.total());
             if total > GROWTH_ALLOWANCE_BYTES

@@ -29,7 +29,7 @@ struct Leader {
     evaluator: Evaluator,
     now_ms: u64,
     user: u64,
-    no_space: Option<Box<Failure>>,
+    no_space: Option<Box<NoSpace>>,
 }
 
 fn leader() -> Leader {

@@ -76,6 +76,11 @@ impl Draft {
         Ok(growth)
     }
 
+    /// Whether the current unit writes an item, even one that does not grow.
+    pub fn stores_item(&self) -> bool {
+        self.items.of_unit().any(|write| write.item.is_some())
+    }
+
     /// Whether a new deadline of an item adds its value to the history.
     pub fn records_touches(&self) -> bool {
         self.has_continuous_backup

@@ -5,7 +5,7 @@ use proto::v1::{HistorySettings, Reason};
 use super::*;
 
 pub(super) fn fill_quota(it: &mut Leader) {
-    it.no_space = Some(Box::new(Failure::new(Reason::StorageQuota, "full")));
+    it.no_space = Some(Box::new(Failure::new(Reason::StorageQuota, "full").into()));
 }
 
 #[test]
@@ -55,6 +55,20 @@ fn consumers_share_one_allowance_and_can_free_it() {
     assert_eq!(it.run("XGROUP DESTROY s g; SET k v"), ":1 -OOM full");
     assert_eq!(it.run("XGROUP CREATE s g 0"), "+OK");
     assert_eq!(["a", "b", "c", "d"].map(|letter| it.run(&read(letter)) == "-OOM full"), rejected);
+}
+
+#[test]
+fn a_critically_full_disk_takes_only_deletes() {
+    let mut it = leader();
+    it.run("SET a v; SET b v; RPUSH list x y");
+    it.no_space = Some(Box::new(NoSpace {
+        failure: Failure::new(Reason::StorageQuota, "full"),
+        allows_only_deletes: true,
+    }));
+    for line in ["EXPIRE a 100", "RENAME a c", "LPOP list"] {
+        assert_eq!(it.run(line), "-OOM full", "{line}");
+    }
+    assert_eq!(it.run("DEL b list; EXISTS a; TTL a"), ":2 :1 :-1");
 }
 
 /// Runs a request until the table rejects it.
