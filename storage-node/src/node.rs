@@ -22,7 +22,7 @@ use crate::control::SUPPORTED_CLUSTER_VERSION;
 use crate::control::identity::{DataFolder, FolderError, Identity};
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::{SharedSettings, StartupSettings};
-use crate::memory::Pools;
+use crate::memory::{Pool, Pools};
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError, Tracing};
@@ -115,6 +115,8 @@ pub struct Node {
     member: RwLock<Option<Arc<Member>>>,
     /// Locked while the node creates or joins a cluster.
     membership_lock: tokio::sync::Mutex<()>,
+    /// One unit for each call that reads the state of the cluster from the metadata leader.
+    inspections: Arc<Pool>,
     /// The address that this process joined its cluster with. It need not be an advertised one.
     join_address: OnceLock<String>,
     /// Cancelled when the cluster has removed this node.
@@ -236,6 +238,7 @@ impl Node {
                 started_at: began,
                 member: RwLock::default(),
                 membership_lock: tokio::sync::Mutex::default(),
+                inspections: Pool::new(admin::MAX_INSPECTIONS),
                 join_address: OnceLock::new(),
                 removed: CancellationToken::new(),
                 leaving: CancellationToken::new(),

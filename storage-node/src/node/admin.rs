@@ -6,15 +6,19 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use placement::{ClusterId, TableId};
-use proto::admin::{AdminCall, Effect};
+use proto::admin::{AdminCall, Effect, Permission};
 use proto::failure;
 use proto::v1::{self, Failure};
 
 use super::{LEADER_TRANSFER_TIMEOUT, Member, Node};
 use crate::admin::table_readiness::wait_until_ready;
+use crate::memory::{Purpose, Reservation, UserId};
 use crate::repair::meta_recovery::MetaRecovery;
 use crate::router::Context;
 use crate::security::access::{Action, Caller, audited};
+
+/// The calls for the state of the cluster that wait for the metadata leader at a time.
+pub(super) const MAX_INSPECTIONS: usize = 16;
 
 /// An admin call that a node can receive.
 pub trait ReceivedCall: AdminCall {
@@ -80,7 +84,10 @@ macro_rules! route {
         })*
         $($(impl ReceivedCall for v1::$request {
             fn execute(self, node: CalledNode<'_>) -> BoxFuture<'_, Result<Self::Response, Failure>> {
-                Box::pin(async move { node.member?.admin.call(&self, node.context.deadline).await })
+                Box::pin(async move {
+                    let _turn = node.take_turn(self.rule().0).await?;
+                    node.member?.admin.call(&self, node.context.deadline).await
+                })
             }
         })*)*
     };
@@ -89,6 +96,18 @@ macro_rules! route {
 proto::admin_calls!(route);
 
 impl CalledNode<'_> {
+    /// The response of the metadata leader counts as memory only once it has arrived. So only a few of the calls that
+    /// every user may make run at a time.
+    async fn take_turn(&self, permission: Permission<'_>) -> Result<Option<Reservation>, Failure> {
+        if permission != Permission::Inspect {
+            return Ok(None);
+        }
+        let holder = UserId::of(&self.context.caller).holder(Purpose::Connections(self.context.protocol));
+        let turn =
+            tokio::time::timeout_at(self.context.deadline, self.node.inspections.reserve(holder, 1)).await;
+        turn.map(Some).map_err(|_| failure::not_ready("too many admin calls wait for the metadata leader"))
+    }
+
     async fn init(self, call: v1::InitRequest) -> Result<v1::InitResponse, Failure> {
         let cluster = ClusterId::from_bytes(&call.cluster);
         if cluster.is_none() && !call.cluster.is_empty() {
@@ -152,6 +171,7 @@ impl CalledNode<'_> {
         self,
         call: v1::DescribeTableRequest,
     ) -> Result<v1::DescribeTableResponse, Failure> {
+        let _turn = self.take_turn(Permission::Inspect).await?;
         self.member?.describe_table(self.context, &call).await
     }
 

@@ -26,6 +26,7 @@ use trilith_client::PutOptions;
 use self::attacks::{Attack, LARGE_KEYS};
 use crate::redis_bad_input::crowds;
 
+mod admin_calls;
 mod attacks;
 mod concurrent;
 mod wire;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
+use prost::Message as _;
+use proto::admin::Effect;
 use proto::v1::admin_server::Admin;
 use proto::v1::{self, MapRequest, MapResponse};
 use storage_node::node::{Member, Node, ReceivedCall};
@@ -14,7 +16,8 @@ use storage_node::security::access::{Action, Caller};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::status;
+use super::connection::GrpcConnection;
+use super::{no_memory, status};
 
 /// The longest interval between two messages to a client that watches the partition map. It allows
 /// the client to detect a dead node.
@@ -65,8 +68,15 @@ impl AdminService {
     }
 
     async fn call<C: ReceivedCall>(&self, request: Request<C>) -> Result<Response<C::Response>, Status> {
+        let connection = request.extensions().get::<GrpcConnection>().cloned();
         let (context, call) = receive(request);
-        self.node.admin(&context, call).await.map(Response::new).map_err(status)
+        let is_read = call.rule().1 == Effect::ReadOnly;
+        let response = self.node.admin(&context, call).await.map_err(status)?;
+        // The gate counts each response even over the limit, because it may report a change.
+        if let Some(connection) = connection.filter(|_| is_read) {
+            connection.memory.reserve(response.encoded_len()).map_err(no_memory)?;
+        }
+        Ok(Response::new(response))
     }
 
     fn map_stream(&self, request: Request<MapRequest>) -> Result<Response<MapStream>, Status> {
