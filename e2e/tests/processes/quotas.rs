@@ -103,20 +103,27 @@ async fn a_reader_does_not_use_the_storage_quota() -> anyhow::Result<()> {
         let partitions = cluster.client()?.admin().list_partitions(request).await?.partitions;
         anyhow::Ok(partitions.iter().map(|partition| partition.approximate_bytes).sum::<u64>())
     };
-    for _ in 0..2 * (QUOTA_BYTES >> 20) {
+    let overwrite_and_pin = async || {
         // A flush can count for a moment, before the table is measured.
         until("the table takes writes", async || write("same").await).await?;
         let snapshot = Some(Duration::from_mins(5));
         let mut scan = table.scan(ScanOptions { limit: Some(1), snapshot, ..ScanOptions::default() });
-        scan.next_page().await.context("the scan has no page")??;
+        anyhow::Ok(scan.next_page().await.context("the scan has no page")?.map(drop)?)
+    };
+    for _ in 0..2 * (QUOTA_BYTES >> 20) {
+        overwrite_and_pin().await?;
     }
-    until("the files are larger than the quota", async || {
-        let bytes = file_bytes().await?;
-        ensure!(bytes > 2 * QUOTA_BYTES, "they have {bytes} bytes");
-        Ok(())
-    })
-    .await?;
-    until("the table takes writes", async || write("same").await).await?;
+    // The node knows the size from one report when the next but one arrives.
+    let mut reported = QUOTA_BYTES;
+    for _ in 0..4 {
+        overwrite_and_pin().await?;
+        let grown = until("the files grow beyond the quota", async || {
+            let bytes = file_bytes().await?;
+            ensure!(bytes > reported, "they have {bytes} bytes");
+            Ok(bytes)
+        });
+        reported = grown.await?;
+    }
 
     for round in 0..QUOTA_BYTES >> 20 {
         // The last ones may be rejected.

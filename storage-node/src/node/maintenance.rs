@@ -53,8 +53,8 @@ const MIN_RECLAIMABLE_DIVISOR: u64 = 100;
 /// If the disk is still nearly full after all compactions, deleted items are still in use or few.
 /// The next compaction waits for this many times the duration of the last ones, up to the limit
 /// below.
-pub(super) const COMPACTION_PAUSE_FACTOR: u32 = 10;
-pub(super) const MAX_COMPACTION_PAUSE: Duration = Duration::from_secs(300);
+const COMPACTION_PAUSE_FACTOR: u32 = 10;
+const MAX_COMPACTION_PAUSE: Duration = Duration::from_secs(300);
 
 /// The interval for checking the garbage in blob files.
 const GARBAGE_INTERVAL: Duration = Duration::from_millis(500);

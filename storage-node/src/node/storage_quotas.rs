@@ -1,8 +1,8 @@
 //! Measures what the replicas of this node use of the storage quotas.
 //!
-//! The size of a replica is that of its files. These have neither the newest writes nor the effect of deletes, so a
-//! table near its quota is flushed and compacted. They also have what only readers need: old versions for read
-//! snapshots, and the history for a watch. A reader must not stop writes, so the current data is then measured too.
+//! The size of a replica is that of its files. But these have neither the newest writes nor the effect of deletes.
+//! They also have what only readers need: old versions for read snapshots, and the history for a watch. So near its
+//! quota, a table is flushed, and its current data is measured.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use state_machine::engine::{PinnedState, StateResult};
 use state_machine::keys::{self, KeyRange};
 use state_machine::partition::history::has_implicit_history;
 
-use super::maintenance::{COMPACTION_PAUSE_FACTOR, MAX_COMPACTION_PAUSE};
 use crate::config::Compression;
 use crate::raft::Group;
 use crate::raft::log::Log;
@@ -23,8 +22,9 @@ use crate::seams::{clock, threads};
 use crate::storage::MIN_BLOB_BYTES;
 use crate::storage::disk::DiskMonitor;
 
-/// The least time between two compactions.
-const MIN_PAUSE: Duration = Duration::from_secs(2);
+/// The least time between two measurements, and the same as a multiple of the duration of the last one.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_FACTOR: u32 = 4;
 /// RocksDB compresses blocks of this size.
 const BLOCK_BYTES: usize = 8 << 10;
 /// What a record needs beyond its key and value: its lengths, its sequence number, and its part of the filter.
@@ -70,20 +70,20 @@ impl QuotaSizes {
 impl QuotaMeter {
     /// Runs until it is dropped.
     pub async fn run(self) {
-        // For each table at its last compaction: the sum of the applied indexes, and the bytes written to the log.
-        let mut compacted: BTreeMap<TableId, (u64, u64)> = BTreeMap::new();
+        // For each table at its last measurement: the sum of the applied indexes, and the bytes written to the log.
+        let mut measured: BTreeMap<TableId, (u64, u64)> = BTreeMap::new();
         let mut pause = MIN_PAUSE;
         loop {
             tokio::time::sleep(pause).await;
             let began = clock::now();
             let tables = self.tables_with_quota();
-            compacted.retain(|table, _| tables.contains_key(table));
+            measured.retain(|table, _| tables.contains_key(table));
             let replicas = || tables.values().flat_map(|(_, groups)| groups);
             self.sizes.measured.lock().retain(|replica, _| replicas().any(|group| group.replica == *replica));
             for (table, (max_bytes, groups)) in &tables {
                 let applied = groups.iter().filter_map(|group| group.applied().progress().applied);
                 let index: u64 = applied.map(|position| position.index).sum();
-                let (last_index, last_written) = compacted.get(table).copied().unwrap_or_default();
+                let (last_index, last_written) = measured.get(table).copied().unwrap_or_default();
                 let written = self.log.metrics().bytes();
                 // All writes since then may belong to this table, and be in a memtable.
                 let unflushed = (written - last_written).min(self.buffer_bytes);
@@ -97,11 +97,11 @@ impl QuotaMeter {
                         .lock()
                         .retain(|id, _| groups.iter().all(|group| group.replica != *id));
                 } else if index != last_index {
-                    self.measure(*table, groups, unflushed).await;
-                    compacted.insert(*table, (index, written));
+                    self.measure(groups, unflushed).await;
+                    measured.insert(*table, (index, written));
                 }
             }
-            pause = (began.elapsed() * COMPACTION_PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_COMPACTION_PAUSE);
+            pause = MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
         }
     }
 
@@ -119,14 +119,18 @@ impl QuotaMeter {
         tables
     }
 
-    async fn measure(&self, table: TableId, groups: &[Arc<Group>], unflushed_bytes: u64) {
+    async fn measure(&self, groups: &[Arc<Group>], unflushed_bytes: u64) {
         // What the flush adds must not count before it is measured.
         for group in groups {
             let file_bytes = self.file_bytes(group) + unflushed_bytes;
             self.sizes
                 .record(group.replica, Measurement { file_bytes, current_bytes: self.counted_bytes(group) });
         }
-        self.compact(table).await;
+        let engine = Arc::clone(self.router.groups().engine());
+        // Errors of the database are handled elsewhere.
+        if self.disk.has_room_for_file() && threads::blocking(move || engine.flush()).await.is_err() {
+            return;
+        }
         for group in groups {
             let file_bytes = self.file_bytes(group);
             let state = self.router.groups().engine().pin();
@@ -135,22 +139,8 @@ impl QuotaMeter {
                 group.applied().settings().is_none_or(|known| !has_implicit_history(&known));
             let compression = self.compression;
             let measure = move || stored_bytes(&*state, &ranges, has_own_history, compression);
-            // Damage is repaired elsewhere.
             let current_bytes = threads::blocking(measure).await.unwrap_or(file_bytes);
             self.sizes.record(group.replica, Measurement { file_bytes, current_bytes });
-        }
-    }
-
-    async fn compact(&self, table: TableId) {
-        let mut rest = keys::all_of_table(table);
-        while rest.start < rest.end && self.disk.has_room_for_file() {
-            // Old files are deleted only after the new ones are complete.
-            let engine = Arc::clone(self.router.groups().engine());
-            let range = rest.clone();
-            let most = self.disk.free_bytes() / 4;
-            let compact = move || engine.first_part(&range, most).inspect(|part| engine.compact_range(part));
-            let Ok(part) = threads::blocking(compact).await else { break };
-            rest.start = part.end;
         }
     }
 

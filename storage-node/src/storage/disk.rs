@@ -222,14 +222,18 @@ impl DiskMonitor {
 pub struct SpaceDecline {
     /// The most free space since the last detection.
     highest_bytes: u64,
+    previous_bytes: u64,
 }
 
 impl SpaceDecline {
-    /// True for each further tenth of `min_free_bytes` that is used, once less than 1.5 times that much is free.
+    /// True for each further tenth of `min_free_bytes` that is used, if less than 1.5 times that much will be free
+    /// after two further calls.
     pub fn is_critical(&mut self, free_bytes: u64, min_free_bytes: u64) -> bool {
+        let last_decline = std::mem::replace(&mut self.previous_bytes, free_bytes).saturating_sub(free_bytes);
+        let expected_bytes = free_bytes.saturating_sub(2 * last_decline);
         self.highest_bytes = self.highest_bytes.max(free_bytes);
         let is_critical =
-            free_bytes < min_free_bytes / 2 * 3 && self.highest_bytes - free_bytes > min_free_bytes / 10;
+            expected_bytes < min_free_bytes / 2 * 3 && self.highest_bytes - free_bytes > min_free_bytes / 10;
         if is_critical {
             self.highest_bytes = free_bytes;
         }
@@ -256,9 +260,9 @@ mod tests {
     #[test]
     fn only_a_decline_near_the_limit_is_critical() {
         let mut decline = SpaceDecline::default();
-        let free = [900, 200, 140, 135, 129, 129, 60, 60, 55, 400, 160];
+        let free = [900, 800, 400, 390, 380, 140, 135, 129, 129, 60, 60, 55, 400, 390];
         let critical = free.into_iter().filter(|free| decline.is_critical(*free, 100));
-        assert_eq!(critical.collect::<Vec<_>>(), [140, 129, 60]);
+        assert_eq!(critical.collect::<Vec<_>>(), [400, 140, 129, 60]);
         assert!(!SpaceDecline::default().is_critical(10, 100), "a node has started with a full disk");
     }
 

@@ -130,13 +130,17 @@ async fn new_ttls_and_an_index_build_do_not_fill_a_nearly_full_disk() -> anyhow:
         }
     }
 
-    trilith(&cluster.endpoints(), &["index", "create", "numbers", "$[*]", "--no-wait"]).await?.success()?;
+    trilith(&cluster.endpoints(), &["table", "alter", "default", "--index", "numbers=$[*]:number"])
+        .await?
+        .success()?;
     for key in &keys {
         // Most are rejected.
         let _ = table.command(&["EXPIRE", key, "3600"]).await;
     }
     ensure!(cluster.exit_status(0)?.is_none(), "the node has exited");
-    trilith(&cluster.endpoints(), &["index", "drop", "numbers"]).await?.success()?;
+    trilith(&cluster.endpoints(), &["table", "alter", "default", "--drop-index", "numbers"])
+        .await?
+        .success()?;
     for key in keys {
         table.delete(key, None).await?;
     }

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::v1::grant::Right;
+use proto::v1::history_settings::Keep;
 use proto::v1::{
-    Addresses, AlterTableRequest, BeginWatch, CreateTableRequest, Grant, IndexSettings, IndexType,
-    TableOptions,
+    Addresses, AlterTableRequest, BeginWatch, CreateTableRequest, Grant, HistorySettings, IndexSettings,
+    IndexType, TableOptions,
 };
 use state_machine::engine::{PinnedState, StateResult};
 use state_machine::keys;
@@ -160,7 +161,18 @@ impl Cluster {
 
     /// Gives `default` a quota below its size, and waits until writes are rejected.
     pub fn exceed_quota(&self) {
-        let options = TableOptions { max_bytes: Some(MIN_QUOTA_BYTES), ..TableOptions::default() };
+        // The default history would be trimmed to the quota, and hide what is stored.
+        let history = HistorySettings {
+            keep: Keep::Bounded.into(),
+            keep_ms: 24 * 3_600_000,
+            keep_bytes: 1 << 30,
+            ..HistorySettings::default()
+        };
+        let options = TableOptions {
+            max_bytes: Some(MIN_QUOTA_BYTES),
+            history: Some(history),
+            ..TableOptions::default()
+        };
         self.admin(AlterTableRequest {
             name: DEFAULT_TABLE.to_owned(),
             options: Some(options),
