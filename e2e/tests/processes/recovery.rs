@@ -282,6 +282,16 @@ async fn a_cluster_continues_from_its_last_node() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_of_the_metadata_does_not_reject_a_running_node() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("recovery without a loss")?;
+    let cluster =
+        Cluster::form(ClusterOptions { nodes: 2, partitions: 0, ..ClusterOptions::default() }).await?;
+    let refused = recover(&cluster, 0, &["--metadata", "--lost", "node-2", "--accept-data-loss"]).await?;
+    ensure!(refused.stderr.contains("node-2 responds, so it is not lost"), "{refused:?}");
+    cluster.finish()
+}
+
 /// Some partitions keep their majority. Their replicas on the lost nodes are replaced.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-faults"]

@@ -58,11 +58,14 @@ impl MetaRecovery<'_> {
         let own = group.confirmed_report().await;
         let state = self.groups.meta_state_after_log(&group).await.map_err(internal)?;
         state.cluster().ok_or_else(no_replica)?;
+        let survivors = self.find_survivors(&state).await?;
+        if let Some(node) = lost.iter().find(|node| survivors.contains_key(node)) {
+            return Err(rejected(format!("{} responds, so it is not lost", state.name_of(*node))));
+        }
         let is_alone = own.voters == [own.replica] && !own.joint;
         let mut dropped_tables = Vec::new();
         if !is_alone {
             check_majority_is_lost(&state, &own, &lost)?;
-            let survivors = self.find_survivors(&state).await?;
             check_survivors(&state, &own, &lost, &survivors)?;
             dropped_tables = tables_to_drop(&state, &survivors, request.drop_changed_tables)?;
         }
@@ -148,16 +151,13 @@ fn check_majority_is_lost(
     Ok(())
 }
 
-/// Checks that exactly the lost nodes do not respond, and that no other replica of the meta group has a longer log.
+/// Checks that all but the lost nodes respond, and that no other replica of the meta group has a longer log.
 fn check_survivors(
     state: &MetaState,
     own: &GroupReport,
     lost: &BTreeSet<NodeId>,
     survivors: &Survivors,
 ) -> Result<(), Failure> {
-    if let Some(node) = lost.iter().find(|node| survivors.contains_key(node)) {
-        return Err(rejected(format!("{} responds, so it is not lost", state.name_of(*node))));
-    }
     let is_silent = |node: &&NodeId| !survivors.contains_key(node) && !lost.contains(node);
     if let Some(node) = state.map().nodes.keys().filter(is_silent).find(|node| !is_removed(state, **node)) {
         return Err(rejected(format!(
