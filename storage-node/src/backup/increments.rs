@@ -138,7 +138,7 @@ impl Increments {
         if self.stores.url().is_none() || !self.meta.applied_state().is_some_and(has_table) {
             return;
         }
-        if !self.add_until(|added| added.is_complete).await {
+        if !self.add_until(|added| added.is_complete && !added.has_backlog).await {
             tracing::warn!(table, "the last changes of a table may be missing in the backup store");
         }
     }
