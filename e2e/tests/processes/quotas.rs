@@ -88,7 +88,8 @@ async fn a_reader_does_not_use_the_storage_quota() -> anyhow::Result<()> {
     const QUOTA_BYTES: u64 = 8 << 20;
     const VALUE_BYTES: usize = 2 << 10;
     let _scenario = Scenario::start("storage quota beside a reader")?;
-    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    let arguments = ["--write-buffer-bytes", "8MiB"].map(str::to_owned).to_vec();
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, arguments, ..ClusterOptions::default() }).await?;
     let quota = TableOptions { max_bytes: Some(QUOTA_BYTES), ..TableOptions::default() };
     let table = table_with(&cluster, "limited", quota).await?;
     table.watch(WatchOptions::default()).begin().await?;
@@ -104,19 +105,18 @@ async fn a_reader_does_not_use_the_storage_quota() -> anyhow::Result<()> {
         anyhow::Ok(partitions.iter().map(|partition| partition.approximate_bytes).sum::<u64>())
     };
     let overwrite_and_pin = async || {
-        // A flush can count for a moment, before the table is measured.
         until("the table takes writes", async || write("same").await).await?;
         let snapshot = Some(Duration::from_mins(5));
         let mut scan = table.scan(ScanOptions { limit: Some(1), snapshot, ..ScanOptions::default() });
         anyhow::Ok(scan.next_page().await.context("the scan has no page")?.map(drop)?)
     };
-    for _ in 0..2 * (QUOTA_BYTES >> 20) {
-        overwrite_and_pin().await?;
-    }
     // The node knows the size from one report when the next but one arrives.
     let mut reported = QUOTA_BYTES;
     for _ in 0..4 {
-        overwrite_and_pin().await?;
+        // This fills more than a memtable.
+        for _ in 0..12 {
+            overwrite_and_pin().await?;
+        }
         let grown = until("the files grow beyond the quota", async || {
             let bytes = file_bytes().await?;
             ensure!(bytes > reported, "they have {bytes} bytes");

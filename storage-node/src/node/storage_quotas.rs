@@ -2,7 +2,7 @@
 //!
 //! The size of a replica is that of its files. But these have neither the newest writes nor the effect of deletes.
 //! They also have what only readers need: old versions for read snapshots, and the history for a watch. So near its
-//! quota, a table is flushed, and its current data is measured.
+//! quota, the current data of a table is measured.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,38 +16,38 @@ use state_machine::partition::history::has_implicit_history;
 
 use crate::config::Compression;
 use crate::raft::Group;
-use crate::raft::log::Log;
 use crate::router::Router;
 use crate::seams::{clock, threads};
 use crate::storage::MIN_BLOB_BYTES;
-use crate::storage::disk::DiskMonitor;
 
 /// The least time between two measurements, and the same as a multiple of the duration of the last one.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 4;
+/// The files of a table may grow by this much before that counts. The next measurement tells whether the writes have
+/// added data, or only replaced some.
+const MAX_UNMEASURED_BYTES: u64 = 256 << 20;
 /// RocksDB compresses blocks of this size.
 const BLOCK_BYTES: usize = 8 << 10;
 /// What a record needs beyond its key and value: its lengths, its sequence number, and its part of the filter.
 const RECORD_OVERHEAD_BYTES: u64 = 10;
 
-/// The sizes of the replicas whose tables are near their quota.
+/// The sizes of the replicas whose tables have a quota.
 #[derive(Debug, Default)]
 pub struct QuotaSizes {
     measured: Mutex<HashMap<ReplicaId, Measurement>>,
 }
 
-/// The sizes of a replica at one time.
+/// The result of a measurement of a replica.
 #[derive(Debug, Clone, Copy)]
 struct Measurement {
-    file_bytes: u64,
     current_bytes: u64,
+    /// Only files beyond this size add to `current_bytes`.
+    max_file_bytes: u64,
 }
 
 /// Keeps the sizes up to date.
 pub struct QuotaMeter {
     pub router: Arc<Router>,
-    pub log: Arc<Log>,
-    pub disk: Arc<DiskMonitor>,
     pub sizes: Arc<QuotaSizes>,
     /// The most that can be written without a flush.
     pub buffer_bytes: u64,
@@ -55,23 +55,18 @@ pub struct QuotaMeter {
 }
 
 impl QuotaSizes {
-    /// The part of a replica's files that counts. All that they have grown since the last measurement does.
+    /// What counts of a replica whose files have this size.
     pub fn counted_bytes(&self, replica: ReplicaId, file_bytes: u64) -> u64 {
-        self.measured.lock().get(&replica).map_or(file_bytes, |last| {
-            file_bytes.min(last.current_bytes + file_bytes.saturating_sub(last.file_bytes))
-        })
-    }
-
-    fn record(&self, replica: ReplicaId, measurement: Measurement) {
-        self.measured.lock().insert(replica, measurement);
+        let last = self.measured.lock().get(&replica).copied();
+        last.map_or(file_bytes, |last| last.current_bytes + file_bytes.saturating_sub(last.max_file_bytes))
     }
 }
 
 impl QuotaMeter {
     /// Runs until it is dropped.
     pub async fn run(self) {
-        // For each table at its last measurement: the sum of the applied indexes, and the bytes written to the log.
-        let mut measured: BTreeMap<TableId, (u64, u64)> = BTreeMap::new();
+        // For each table, the sum of the applied indexes at its last measurement.
+        let mut measured: BTreeMap<TableId, u64> = BTreeMap::new();
         let mut pause = MIN_PAUSE;
         loop {
             tokio::time::sleep(pause).await;
@@ -83,22 +78,16 @@ impl QuotaMeter {
             for (table, (max_bytes, groups)) in &tables {
                 let applied = groups.iter().filter_map(|group| group.applied().progress().applied);
                 let index: u64 = applied.map(|position| position.index).sum();
-                let (last_index, last_written) = measured.get(table).copied().unwrap_or_default();
-                let written = self.log.metrics().bytes();
-                // All writes since then may belong to this table, and be in a memtable.
-                let unflushed = (written - last_written).min(self.buffer_bytes);
-                let uncounted = groups
-                    .iter()
-                    .map(|group| self.file_bytes(group).saturating_sub(self.counted_bytes(group)));
-                let bytes = self.router.admission().quotas.bytes(*table) + uncounted.sum::<u64>();
-                if bytes + unflushed < *max_bytes {
-                    self.sizes
-                        .measured
-                        .lock()
-                        .retain(|id, _| groups.iter().all(|group| group.replica != *id));
-                } else if index != last_index {
-                    self.measure(groups, unflushed).await;
-                    measured.insert(*table, (index, written));
+                if !self.is_near_quota(*table, *max_bytes, groups) {
+                    measured.remove(table);
+                    groups
+                        .iter()
+                        .for_each(|group| self.record(group, self.file_bytes(group), None, groups.len()));
+                } else if measured.insert(*table, index) != Some(index) {
+                    for group in groups {
+                        let file_bytes = self.file_bytes(group);
+                        self.record(group, file_bytes, self.estimate(group).await, groups.len());
+                    }
                 }
             }
             pause = MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
@@ -119,37 +108,37 @@ impl QuotaMeter {
         tables
     }
 
-    async fn measure(&self, groups: &[Arc<Group>], unflushed_bytes: u64) {
-        // What the flush adds must not count before it is measured.
-        for group in groups {
-            let file_bytes = self.file_bytes(group) + unflushed_bytes;
-            self.sizes
-                .record(group.replica, Measurement { file_bytes, current_bytes: self.counted_bytes(group) });
-        }
-        let engine = Arc::clone(self.router.groups().engine());
-        // Errors of the database are handled elsewhere.
-        if self.disk.has_room_for_file() && threads::blocking(move || engine.flush()).await.is_err() {
-            return;
-        }
-        for group in groups {
+    /// Whether the files and the memtable together can reach the quota.
+    fn is_near_quota(&self, table: TableId, max_bytes: u64, groups: &[Arc<Group>]) -> bool {
+        let uncounted = |group: &Arc<Group>| {
             let file_bytes = self.file_bytes(group);
-            let state = self.router.groups().engine().pin();
-            let ranges = group.applied().ranges();
-            let has_own_history =
-                group.applied().settings().is_none_or(|known| !has_implicit_history(&known));
-            let compression = self.compression;
-            let measure = move || stored_bytes(&*state, &ranges, has_own_history, compression);
-            let current_bytes = threads::blocking(measure).await.unwrap_or(file_bytes);
-            self.sizes.record(group.replica, Measurement { file_bytes, current_bytes });
-        }
+            file_bytes.saturating_sub(self.sizes.counted_bytes(group.replica, file_bytes))
+        };
+        let uncounted_bytes: u64 = groups.iter().map(uncounted).sum();
+        self.router.admission().quotas.bytes(table) + uncounted_bytes + self.buffer_bytes >= max_bytes
+    }
+
+    /// The size of the current data of a replica. None: it is damaged, and is repaired elsewhere.
+    async fn estimate(&self, group: &Group) -> Option<u64> {
+        let state = self.router.groups().engine().pin();
+        let ranges = group.applied().ranges();
+        let with_history = group.applied().settings().is_none_or(|known| !has_implicit_history(&known));
+        let compression = self.compression;
+        threads::blocking(move || stored_bytes(&*state, &ranges, with_history, compression)).await.ok()
+    }
+
+    /// Without an estimate, the files count. The table has this many replicas on this node.
+    fn record(&self, group: &Group, file_bytes: u64, estimate: Option<u64>, replicas: usize) {
+        let measurement = Measurement {
+            current_bytes: estimate
+                .map_or(file_bytes, |estimate| estimate.min(file_bytes + self.buffer_bytes)),
+            max_file_bytes: file_bytes + MAX_UNMEASURED_BYTES / replicas as u64,
+        };
+        self.sizes.measured.lock().insert(group.replica, measurement);
     }
 
     fn file_bytes(&self, group: &Group) -> u64 {
         self.router.groups().engine().approximate_bytes(&group.applied().ranges())
-    }
-
-    fn counted_bytes(&self, group: &Group) -> u64 {
-        self.sizes.counted_bytes(group.replica, self.file_bytes(group))
     }
 }
 
@@ -195,11 +184,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn growth_since_the_last_measurement_counts() {
+    fn only_much_growth_counts_before_the_next_measurement() {
         let sizes = QuotaSizes::default();
         let replica = ReplicaId(1);
         assert_eq!(sizes.counted_bytes(replica, 900), 900);
-        sizes.record(replica, Measurement { file_bytes: 900, current_bytes: 100 });
-        assert_eq!([50, 500, 900, 950].map(|files| sizes.counted_bytes(replica, files)), [50, 100, 100, 150]);
+        sizes.measured.lock().insert(replica, Measurement { max_file_bytes: 900, current_bytes: 100 });
+        assert_eq!(
+            [50, 500, 900, 950].map(|files| sizes.counted_bytes(replica, files)),
+            [100, 100, 100, 150]
+        );
     }
 }

@@ -129,8 +129,6 @@ impl Member {
         let buffer_bytes = node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes);
         let quota_meter = QuotaMeter {
             router: router(),
-            log: Arc::clone(&log),
-            disk: disk(),
             sizes: Arc::clone(&self.quota_sizes),
             buffer_bytes: buffer_bytes as u64,
             compression: node.config.compression,
