@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use futures::future::try_join_all;
 use tokio::time::{sleep, timeout};
 
@@ -54,7 +54,12 @@ async fn check_serves(stage: &Stage<'_>, node: usize) -> anyhow::Result<()> {
 }
 
 async fn is_ready(node: usize) -> anyhow::Result<bool> {
-    let mut connection = Connection::open(node, HTTP_PORT).await.context("the HTTP port is closed")?;
-    let response = rest::request(&mut connection, "GET /readyz", "", "").await;
-    Ok(response.context("/readyz has no response")?.status == 200)
+    // A node that is cut off closes all its connections every few seconds, which can hit one attempt.
+    for _ in 0..2 {
+        let mut connection = Connection::open(node, HTTP_PORT).await.context("the HTTP port is closed")?;
+        if let Some(response) = rest::request(&mut connection, "GET /readyz", "", "").await {
+            return Ok(response.status == 200);
+        }
+    }
+    bail!("/readyz has no response")
 }
