@@ -282,7 +282,6 @@ impl Member {
             },
             map_refresh: Arc::clone(&map_refresh),
             admission: Arc::clone(&node.admission),
-            disk: Arc::clone(&node.disk),
             metrics: Arc::clone(&node.metrics),
             slow: Arc::clone(&node.slow),
             traces: Arc::clone(&node.traces),

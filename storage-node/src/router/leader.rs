@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use proto::v1::{DiskLevel, Failure, Reason};
-use proto::{OperationKind, failure};
+use proto::OperationKind;
+use proto::v1::{Failure, Reason};
 use state_machine::partition::execution::NoSpace;
 use tokio::time::Instant;
 
@@ -61,10 +61,8 @@ impl Router {
 
     /// The disk of any node with a replica counts: a node that cannot write its log stops.
     pub(crate) fn full_disk(&self, group: &Group) -> Option<NoSpace> {
-        let own = self.parts.disk.is_nearly_full().then(|| (self.parts.disk.level(), self.parts.node));
-        let (level, node) = own.max(self.parts.peers.liveness().nearly_full(|| group.nodes()))?;
-        let failure = failure::disk_nearly_full(&self.map().name_of(node));
-        Some(NoSpace { failure, allows_only_deletes: level == DiskLevel::Critical })
+        let (level, node) = self.parts.peers.fullest_disk(|| group.nodes())?;
+        Some(NoSpace::on_disk(level, &self.map().name_of(node)))
     }
 }
 

@@ -39,7 +39,6 @@ use crate::raft::Groups;
 use crate::raft::network::peers::Peers;
 use crate::scripts::{Scripts, script_digest};
 use crate::security::access::{AccessControl, Action, Caller};
-use crate::storage::disk::DiskMonitor;
 
 /// Everything that the router needs.
 pub struct Parts {
@@ -59,8 +58,6 @@ pub struct Parts {
     /// Refreshes the map cache.
     pub map_refresh: Arc<MapRefresh>,
     pub admission: Arc<Admission>,
-    /// Watches the free space of the disk.
-    pub disk: Arc<DiskMonitor>,
     /// The metrics of the node.
     pub metrics: Arc<Metrics>,
     /// The log of slow operations.

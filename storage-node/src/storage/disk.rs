@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
 
 use proto::v1::DiskLevel;
 
@@ -14,6 +15,10 @@ use super::compaction_headroom;
 /// The space for writes between two checks. On a small disk, it is a fraction of the disk instead.
 const MAX_BYTES_BETWEEN_CHECKS: u64 = 128 << 20;
 const BYTES_BETWEEN_CHECKS_DIVISOR: u64 = 8;
+
+/// No disk fills faster.
+const MAX_BYTES_PER_MILLISECOND: u64 = 2 << 20;
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// At most this fraction of a disk is reserved for the node itself. A disk of size 0 is never
 /// nearly full: some file systems do not report their size.
@@ -148,6 +153,11 @@ impl DiskMonitor {
             true if self.free_bytes() < reserved_bytes(self.total_bytes()) / 2 => DiskLevel::Critical,
             true => DiskLevel::NearlyFull,
         }
+    }
+
+    /// The time in which writes cannot use the spare space.
+    pub fn refresh_interval(&self) -> Duration {
+        Duration::from_millis(self.spare_bytes() / MAX_BYTES_PER_MILLISECOND).max(MIN_REFRESH_INTERVAL)
     }
 
     /// The limit in percent.

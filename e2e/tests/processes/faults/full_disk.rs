@@ -104,6 +104,26 @@ async fn read_snapshots_and_a_watch_give_way_before_the_disk_is_full() -> anyhow
     cluster.finish()
 }
 
+/// Each of them is small, but the queued ones would write several times the size of the disk.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn queued_copies_stop_when_the_disk_is_nearly_full() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("copies fill the disk")?;
+    let disk = [Disk::mount(600)?];
+    let mut cluster = cluster_on(&disk, 1).await?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
+    let mut value = vec![0_u8; 1 << 20];
+    rand::rng().fill(&mut value[..]);
+    table.put("{a}source", value, PutOptions::default()).await?;
+    let copies =
+        (0..2_000).map(async |number| table.command(["COPY", "{a}source", &format!("{{a}}{number}")]).await);
+    let results = futures::future::join_all(copies).await;
+    ensure!(results.iter().any(Result::is_err), "all copies have succeeded");
+    ensure!(cluster.exit_status(0)?.is_none(), "the node has exited");
+    ensure!(table.delete("{a}source", None).await?.deleted, "deletes fail");
+    cluster.finish()
+}
+
 /// Neither adds an item, but each would write more than the disk has left.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-faults"]

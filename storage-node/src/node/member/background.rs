@@ -28,7 +28,6 @@ use crate::storage::StateFiles;
 use crate::storage::disk::{DiskMonitor, SpaceDecline};
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const CHECKS_WHILE_NEARLY_FULL: u32 = 10;
 
 impl Member {
     pub(super) fn start_control(self: &Arc<Self>, node: &Arc<Node>, map_refresh: Arc<MapRefresh>) {
@@ -310,13 +309,15 @@ async fn watch_disk(node: Arc<Node>) {
     }
 }
 
-/// Little space is left on a nearly full disk, so its level must be known sooner.
+/// Reads the free space meanwhile, as often as the fastest writes could change the level of the disk.
 async fn wait_for_next_check(disk: &DiskMonitor) {
-    if !disk.is_nearly_full() {
-        return tokio::time::sleep(DISK_CHECK_INTERVAL).await;
-    }
-    for _ in 0..CHECKS_WHILE_NEARLY_FULL {
-        tokio::time::sleep(DISK_CHECK_INTERVAL / CHECKS_WHILE_NEARLY_FULL).await;
+    let next_check = clock::now() + DISK_CHECK_INTERVAL;
+    loop {
+        let next_refresh = clock::now() + disk.refresh_interval().min(DISK_CHECK_INTERVAL);
+        tokio::time::sleep_until(next_refresh.min(next_check)).await;
+        if next_refresh >= next_check {
+            return;
+        }
         // The periodic check reports errors.
         let _ = disk.refresh();
     }

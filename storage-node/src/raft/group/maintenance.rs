@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 
 use placement::BucketRange;
 use proto::v1::{
-    BuildIndex, Configure, EnableHistory, Reorder, TableSettings, TrimHistory, TrimSessions, command,
+    BuildIndex, Configure, DiskLevel, EnableHistory, Reorder, TableSettings, TrimHistory, TrimSessions,
+    command,
 };
 use state_machine::engine::StateResult;
 use state_machine::keys;
@@ -50,7 +51,18 @@ impl Group {
     /// Whether this replica is the leader and has expired items to remove.
     pub fn has_due(&self) -> bool {
         let due = self.has_expiring_items() && self.applied.next_due_ms() <= self.leader_clock_ms();
-        due && self.is_leader() && !self.applied.is_frozen()
+        due && self.is_leader() && !self.applied.is_frozen() && !self.expiry_needs_space()
+    }
+
+    /// Whether the history would get the expired values, and a disk has no room for them.
+    fn expiry_needs_space(&self) -> bool {
+        let is_critical = matches!(self.peers.fullest_disk(|| self.nodes()), Some((DiskLevel::Critical, _)));
+        is_critical
+            && self
+                .applied
+                .settings()
+                .and_then(|settings| effective_retention(&settings))
+                .is_some_and(|kept| kept.before)
     }
 
     /// Whether the partition still holds items that expired by then, including those that are being

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
+use proto::v1::DiskLevel;
 use proto::v1::peer_client::PeerClient;
 use tokio::sync::Semaphore;
 use tonic::transport::Channel;
@@ -150,6 +151,12 @@ impl Peers {
     /// The disk on which snapshots are written before they are sent.
     pub fn disk(&self) -> &DiskMonitor {
         self.shared.scratch.disk()
+    }
+
+    /// The node with the fullest disk, if it is nearly full. `others` is called only if the disk of any node is.
+    pub fn fullest_disk(&self, others: impl FnOnce() -> Vec<NodeId>) -> Option<(DiskLevel, NodeId)> {
+        let own = self.disk().is_nearly_full().then(|| (self.disk().level(), self.shared.identity.node));
+        own.max(self.liveness().nearly_full(others))
     }
 
     /// The partitions whose snapshots do not fit on that disk, with their sizes.

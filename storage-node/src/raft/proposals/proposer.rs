@@ -10,13 +10,14 @@ use futures::stream::{FuturesOrdered, FuturesUnordered, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use placement::TableId;
 use proto::v1::effects::Base;
-use proto::v1::{CommandBatch, command};
+use proto::v1::{CommandBatch, DiskLevel, command};
+use state_machine::partition::execution::{NoSpace, Proposal, WriteRequest};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::decision::{Decision, Inputs, OVERDUE_THRESHOLD, decide};
 use super::evaluation::TierMemory;
 use super::pacer::Pacer;
-use super::{EvaluationDriver, MAX_ENTRY_BYTES, Proposals, STALL_TIMEOUT, submit};
+use super::{EvaluationDriver, MAX_ENTRY_BYTES, Proposals, QueuedProposal, STALL_TIMEOUT, submit};
 use crate::admission::EntryLimits;
 use crate::admission::fair_share::{MIN_SHARED_BYTES, Turn};
 use crate::memory::Reservation;
@@ -117,7 +118,8 @@ impl Proposer {
                 turn = turn, if decision == Decision::Propose => {
                     let memory = memory.take();
                     let only = memory.as_ref().map(TierMemory::user);
-                    let Some(taken) = proposals.take(limits.entry_bytes, only) else { continue };
+                    let Some(mut taken) = proposals.take(limits.entry_bytes, only) else { continue };
+                    self.check_disks(&mut taken);
                     self.leadership.renew_lease().await;
                     let count = taken.len();
                     let entry = driver.entry(proposals, taken, (self.stamp)(), limits.entry_bytes, memory).await;
@@ -152,6 +154,22 @@ impl Proposer {
                     memory = None;
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
+            }
+        }
+    }
+
+    /// A disk may have filled up while the writes were queued. Small ones can have large effects, such as COPY.
+    fn check_disks(&self, proposals: &mut [QueuedProposal]) {
+        let nodes = || {
+            let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+            membership.nodes().map(|(_, place)| place.node).collect()
+        };
+        let Some((level, node)) = self.peers.fullest_disk(nodes) else { return };
+        for queued in proposals {
+            if let Proposal::Write(WriteRequest::Operation { no_space, .. }) = &mut queued.proposal {
+                let known =
+                    no_space.get_or_insert_with(|| Box::new(NoSpace::on_disk(level, &node.to_string())));
+                known.allows_only_deletes = level == DiskLevel::Critical;
             }
         }
     }

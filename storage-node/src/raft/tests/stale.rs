@@ -28,7 +28,6 @@ use crate::router::{Context, Limits, Router};
 use crate::scripts::Scripts;
 use crate::seams::clock::WallClock;
 use crate::security::access::{AccessControl, Caller};
-use crate::storage::disk::DiskMonitor;
 use crate::storage::observed::{Access, ObservedState};
 
 /// The router of a node with this map.
@@ -38,7 +37,6 @@ pub(super) fn router_of(
     access: Arc<AccessControl>,
 ) -> Arc<Router> {
     let metrics = Arc::new(Metrics::new());
-    let folder = tempfile::tempdir().unwrap();
     Router::new(Parts {
         cluster: cluster(),
         node: host.node.id,
@@ -56,7 +54,6 @@ pub(super) fn router_of(
         admission: Admission::new(Arc::clone(&access), Pools::default(), &metrics),
         access,
         map_refresh: Arc::default(),
-        disk: Arc::new(DiskMonitor::new(folder.path(), 0).unwrap()),
         slow: Arc::new(SlowOperations::new(None, metrics.registry(), WallClock::default())),
         traces: Arc::new(Traces::start(None, "node", metrics.registry()).unwrap()),
         metrics,

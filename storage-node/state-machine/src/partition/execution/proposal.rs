@@ -1,8 +1,8 @@
 //! What a leader is asked to append to its log.
 
 use bytes::Bytes;
-use proto::OperationKind;
-use proto::v1::{Failure, command::Command};
+use proto::v1::{DiskLevel, Failure, command::Command};
+use proto::{OperationKind, failure};
 
 use super::redis::has_script;
 
@@ -33,6 +33,13 @@ pub struct NoSpace {
     pub failure: Failure,
     /// The disk has no room for rewritten values either, whose old versions stay until a compaction.
     pub allows_only_deletes: bool,
+}
+
+impl NoSpace {
+    /// The disk of a node with this name has reached a level.
+    pub fn on_disk(level: DiskLevel, node: &str) -> Self {
+        Self { failure: failure::disk_nearly_full(node), allows_only_deletes: level == DiskLevel::Critical }
+    }
 }
 
 impl From<Failure> for NoSpace {

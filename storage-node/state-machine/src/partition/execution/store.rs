@@ -116,7 +116,7 @@ impl<'a> PartitionStore<'a> {
     pub fn commit(&mut self) -> MeteredResult<()> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
         if let Some(NoSpace { failure, allows_only_deletes }) = writer.no_space {
-            if *allows_only_deletes && writer.draft.stores_item() {
+            if *allows_only_deletes && writer.draft.stores_value() {
                 return Err(failure.clone().into());
             }
             let growth = writer.draft.growth(self.view, writer.growth_bytes.get(), &self.meter)?;
@@ -192,7 +192,10 @@ impl<'a> PartitionStore<'a> {
             return Ok(item);
         }
         // A read must not fail for lack of space.
-        if self.no_space().is_some() && self.draft().is_some_and(Draft::records_touches) {
+        let no_space = self.writer.as_ref().and_then(|writer| writer.no_space);
+        if no_space
+            .is_some_and(|it| it.allows_only_deletes || self.draft().is_some_and(Draft::records_touches))
+        {
             return Ok(item);
         }
         self.set_deadline(key, item, self.now_ms().saturating_add(touch_ms))

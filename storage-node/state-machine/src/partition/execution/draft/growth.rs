@@ -76,9 +76,9 @@ impl Draft {
         Ok(growth)
     }
 
-    /// Whether the current unit writes an item, even one that does not grow.
-    pub fn stores_item(&self) -> bool {
-        self.items.of_unit().any(|write| write.item.is_some())
+    /// Whether the current unit writes a value, even without growth: as an item, or as a deleted one in the history.
+    pub fn stores_value(&self) -> bool {
+        self.items.of_unit().any(|write| write.item.is_some() || self.keeps_before && write.copied_bytes > 0)
     }
 
     /// Whether a new deadline of an item adds its value to the history.

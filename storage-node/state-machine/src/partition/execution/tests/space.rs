@@ -1,6 +1,7 @@
 //! The stored data follows the live data, and does not grow without space.
 
-use proto::v1::{HistorySettings, Reason};
+use proto::ResultKind;
+use proto::v1::{GetRequest, HistorySettings, Reason};
 
 use super::*;
 
@@ -60,7 +61,7 @@ fn consumers_share_one_allowance_and_can_free_it() {
 #[test]
 fn a_critically_full_disk_takes_only_deletes() {
     let mut it = leader();
-    it.run("SET a v; SET b v; RPUSH list x y");
+    it.run("SET a v; SET b v; RPUSH list x y; SET read v PX 100");
     it.no_space = Some(Box::new(NoSpace {
         failure: Failure::new(Reason::StorageQuota, "full"),
         allows_only_deletes: true,
@@ -69,6 +70,14 @@ fn a_critically_full_disk_takes_only_deletes() {
         assert_eq!(it.run(line), "-OOM full", "{line}");
     }
     assert_eq!(it.run("DEL b list; EXISTS a; TTL a"), ":2 :1 :-1");
+    let touch = GetRequest { key: "read".into(), touch_ms: 5_000, ..GetRequest::default() };
+    let entry = it.evaluate_operations([touch.into()]);
+    let read = &entry.responses[0].as_ref().unwrap().result;
+    assert!(matches!(read, Some(ResultKind::Get(_))), "{read:?}");
+    it.apply(&entry);
+    let history = Some(HistorySettings { before: true, ..HistorySettings::default() });
+    it.configure(TableSettings { history, ..TableSettings::default() });
+    assert_eq!(it.run("DEL a"), "-OOM full", "the history would store the value");
 }
 
 /// Runs a request until the table rejects it.
