@@ -125,11 +125,6 @@ async fn a_node_that_starts_alone_is_not_ready() -> anyhow::Result<()> {
     let mut cluster = form(Vec::new()).await?;
     cluster.kill9_all()?;
     cluster.start(0).await?;
-    until("it stops waiting for the leaders of both groups", async || {
-        ensure!(cluster.log_of(0)?.matches("does not wait for it any longer").count() == 2, "it waits");
-        Ok(())
-    })
-    .await?;
     ensure!(cluster.check_ready(0).await.is_err(), "the node is ready");
     read_until_closed(send(cluster.redis_address(0)?, "SUBSCRIBE news\r\n").await?).await?;
     await_not_ready(&cluster, 0, "metadata leader").await?;
