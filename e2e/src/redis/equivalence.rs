@@ -6,6 +6,12 @@ use super::reply::Reply;
 /// The tolerated difference between two TTLs, because the servers do not receive a command at the
 /// same time.
 const TOLERANCE_MILLISECONDS: u64 = 5_000;
+/// The errors of Redis to which Trilith adds the command or the setting.
+const DETAILED_ERRORS: [&str; 3] = [
+    "Unknown Redis command called from script",
+    "bit offset is not an integer or out of range",
+    "string exceeds maximum allowed size (proto-max-bulk-len)",
+];
 
 /// Whether the replies match, as far as their command determines them.
 pub fn are_equivalent(comparison: ReplyComparison, redis: &Reply, ours: &Reply) -> bool {
@@ -14,7 +20,7 @@ pub fn are_equivalent(comparison: ReplyComparison, redis: &Reply, ours: &Reply) 
         matches!((redis, ours), (Reply::Integer(redis @ 1..), Reply::Integer(ours @ 1..))
             if redis.abs_diff(*ours) <= tolerance)
     };
-    redis == ours
+    is_equal_or_more_detailed(redis, ours)
         || match comparison {
             ReplyComparison::Bytes => false,
             ReplyComparison::Seconds => are_close(TOLERANCE_MILLISECONDS / 1_000),
@@ -25,6 +31,29 @@ pub fn are_equivalent(comparison: ReplyComparison, redis: &Reply, ours: &Reply) 
             ReplyComparison::AnyNull => (redis, ours) == (&Reply::Bulk(None), &Reply::Array(None)),
             ReplyComparison::Strings => without_integers(redis) == without_integers(ours),
         }
+}
+
+/// Whether the replies differ at most by what follows one of [`DETAILED_ERRORS`].
+fn is_equal_or_more_detailed(redis: &Reply, ours: &Reply) -> bool {
+    match (redis, ours) {
+        _ if redis == ours => true,
+        (Reply::Error(redis), Reply::Error(ours)) => has_details(redis, ours, |redis, ours| redis == ours),
+        // A script has encoded the error. MessagePack has its length before it.
+        (Reply::Bulk(Some(redis)), Reply::Bulk(Some(ours))) => {
+            has_details(&String::from_utf8_lossy(redis), &String::from_utf8_lossy(ours), |_, _| true)
+        }
+        (Reply::Array(Some(redis)), Reply::Array(Some(ours))) => {
+            redis.len() == ours.len()
+                && redis.iter().zip(ours).all(|(redis, ours)| is_equal_or_more_detailed(redis, ours))
+        }
+        _ => false,
+    }
+}
+
+fn has_details(redis: &str, ours: &str, do_prefixes_match: fn(&str, &str) -> bool) -> bool {
+    let mut parts =
+        DETAILED_ERRORS.iter().filter_map(|error| redis.split_once(error).zip(ours.split_once(error)));
+    parts.any(|(redis, ours)| do_prefixes_match(redis.0, ours.0) && ours.1.ends_with(redis.1))
 }
 
 /// Sorts the innermost arrays, in groups of this many elements.
@@ -81,6 +110,19 @@ mod tests {
         assert!(!agree(ReplyComparison::Milliseconds, ":1", ":-1"));
         assert!(!agree(ReplyComparison::Seconds, ":-1", ":-2"));
         assert!(!agree(ReplyComparison::Bytes, ":1", ":2"));
+    }
+
+    #[test]
+    fn only_the_listed_errors_may_have_details() {
+        let agree = |redis: &str, ours: &str| {
+            are_equivalent(ReplyComparison::Bytes, &Reply::Error(redis.into()), &Reply::Error(ours.into()))
+        };
+        let [error, other, _] = DETAILED_ERRORS;
+        assert!(agree(&format!("ERR {error} line 1"), &format!("ERR {error} (GETT) line 1")));
+        assert!(!agree(&format!("ERR {error} line 1"), &format!("ERR {error} (GETT) line 2")));
+        assert!(!agree(&format!("ERR {error}"), &format!("OOM {error}")));
+        assert!(!agree(error, other));
+        assert!(!agree("ERR syntax error", "ERR syntax error: details"));
     }
 
     #[test]

@@ -42,7 +42,10 @@ impl Error {
 
     /// A string of this length is too long. Applications expect an error only where Redis has one.
     pub(crate) fn too_long(length: usize, message: &str) -> Self {
-        if length > MAX_REDIS_STRING_BYTES { Self::new(message) } else { Self::over_limit(message) }
+        if length > MAX_REDIS_STRING_BYTES {
+            return Self::new(message);
+        }
+        Self::over_limit(format!("{message}: a value of {length} bytes exceeds the setting max_value_bytes"))
     }
 
     pub fn syntax() -> Self {

@@ -100,16 +100,24 @@ fn eval(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 /// Runs a command of a script. Its keys need not be declared.
 fn call(context: &mut Context<'_>, words: &[Bytes], is_read_only: bool) -> Result<Reply> {
     let name = word(words, 0);
-    let command = crate::find(name).ok_or_else(|| Error::new("Unknown Redis command called from script"))?;
+    let unknown = |count| {
+        let name =
+            words.iter().take(count).map(|word| String::from_utf8_lossy(word.get(..32).unwrap_or(word)));
+        Error::new(format!(
+            "Unknown Redis command called from script ({:?})",
+            name.collect::<Vec<_>>().join(" ")
+        ))
+    };
+    let command = crate::find(name).ok_or_else(|| unknown(1))?;
     if command.check_arity(words).is_err() {
         let subcommands = command.subcommands;
         let is_unknown = words.len() > 1
             && !subcommands.is_empty()
             && !subcommands.iter().any(|(known, _)| is(word(words, 1), known));
-        return Err(Error::new(match is_unknown {
-            true => "Unknown Redis command called from script",
-            false => "Wrong number of args calling Redis command from script",
-        }));
+        return Err(match is_unknown {
+            true => unknown(2),
+            false => Error::new("Wrong number of args calling Redis command from script"),
+        });
     }
     if command.access == Access::Script {
         return Err(Error::new("This Redis command is not allowed from script"));

@@ -24,6 +24,12 @@ fn scripts_have_the_replies_of_redis() {
 }
 
 #[test]
+fn the_error_of_redis_also_names_an_unknown_command() {
+    let reply = Server::new().eval("return redis.call('nothing')");
+    assert_eq!(reply, r#"-ERR Unknown Redis command called from script ("nothing")"#);
+}
+
+#[test]
 fn unpack_has_the_limit_of_redis() {
     let mut server = Server::new();
     for (length, result, expected) in [
