@@ -147,7 +147,7 @@ checks: prerequisites ## Run the part of `make verify` that compiles nothing
 	@scripts/links.sh
 	@scripts/chart.sh
 	@scripts/version.sh >/dev/null
-	@scripts/breaking.sh
+	@scripts/protos.sh
 	@scripts/shell-lints.sh
 
 .PHONY: advisories

@@ -28,6 +28,7 @@ pub use self::part::{COLLECTION_TYPES, Element, Part, PartBuilder, collection_ty
 pub use self::position::{Location, Omission, Position, ReadError, show_key};
 pub use self::rdb::DumpReader;
 use self::rdb::{RdbReader, RdbWriter};
+use crate::json;
 
 mod binary;
 mod csv;
@@ -250,9 +251,13 @@ impl FileItem {
     /// Converts the item to an operation that writes it.
     pub fn into_put(self, condition: Option<Condition>) -> Operation {
         // An item that expired while it was exported expires immediately.
-        let ttl = self.ttl_ms.map(|ttl| Duration::from_millis(ttl.max(1)));
+        let ttl =
+            self.ttl_ms.filter(|_| self.expires_at_ms.is_none()).map(|ttl| Duration::from_millis(ttl.max(1)));
         let expires_at = self.expires_at_ms.map(|time| SystemTime::UNIX_EPOCH + Duration::from_millis(time));
-        Operation::put(self.key, self.value, PutOptions { ttl, expires_at, condition, content: self.content })
+        // APPEND keeps the content kind of a value, even if the value no longer matches it.
+        let content =
+            if json::has_content(&self.value, self.content) { self.content } else { ContentKind::Bytes };
+        Operation::put(self.key, self.value, PutOptions { ttl, expires_at, condition, content })
     }
 }
 

@@ -218,6 +218,15 @@ pub fn parse_content(name: &str) -> Result<ContentKind, String> {
     kind.ok_or_else(|| format!("unknown content kind {name:?}: use bytes, text or json"))
 }
 
+/// Whether a value is of this kind.
+pub fn has_content(value: &[u8], content: ContentKind) -> bool {
+    match content {
+        ContentKind::Json => parse_json(value).is_some(),
+        ContentKind::Text => str::from_utf8(value).is_ok(),
+        _ => true,
+    }
+}
+
 /// Parses JSON and puts it on a single line. Returns `None` if the bytes are not JSON or nested too
 /// deeply.
 fn parse_json(value: &[u8]) -> Option<Cow<'_, RawValue>> {

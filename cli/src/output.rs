@@ -108,6 +108,13 @@ impl Output {
     }
 }
 
+/// Tells a person at a terminal why the command prints nothing yet.
+pub fn note_waiting(text: &str) {
+    if io::stderr().is_terminal() {
+        note(text);
+    }
+}
+
 /// Prints a message to standard error. Write errors are ignored.
 pub fn note(text: impl std::fmt::Display) {
     let mut text = proto::redact::redact(&text.to_string()).into_owned();

@@ -20,6 +20,8 @@ type TableOptions struct {
 	DefaultTTL time.Duration
 	// All values must be JSON.
 	JSONOnly bool
+	// An existing table is no error. Its options are not changed.
+	IfAbsent bool
 }
 
 // Index is the definition of a secondary index.
@@ -45,7 +47,7 @@ const (
 )
 
 // CreateTable creates a table, and returns it when it is ready. If it exists, the error is
-// [ErrAlreadyExists].
+// [ErrAlreadyExists], unless the options have IfAbsent.
 func (c *Client) CreateTable(ctx context.Context, name string, options TableOptions) (*Table, error) {
 	settings := &wire.TableOptions{}
 	if options.DefaultTTL != 0 {
@@ -55,10 +57,11 @@ func (c *Client) CreateTable(ctx context.Context, name string, options TableOpti
 		settings.DefaultTtlMs = proto.Uint64(milliseconds(options.DefaultTTL))
 	}
 	if options.JSONOnly {
-		settings.Values = &wire.ValueSettings{Constraint: wire.ValueSettings_JSON_ONLY}
+		settings.Values = &wire.ValueSettings{Constraint: wire.ValueSettings_CONSTRAINT_JSON_ONLY}
 	}
 	request := &wire.CreateTableRequest{Name: name, Partitions: options.Partitions, Options: settings, Wait: true}
-	if err := c.core.admin(ctx, notIdempotent, "CreateTable", request, &wire.CreateTableResponse{}); err != nil {
+	err := c.core.admin(ctx, notIdempotent, "CreateTable", request, &wire.CreateTableResponse{})
+	if err != nil && !(options.IfAbsent && errors.Is(err, ErrAlreadyExists)) {
 		return nil, err
 	}
 	c.core.maps.expire()

@@ -17,6 +17,8 @@ const (
 	// one request does not delay the others on its connection for long.
 	maxBatchOperations = 1000
 	maxBatchBytes      = 4 << 20
+	// The limit on the reads of a batch or transaction: the highest that nodes allow.
+	maxReadBytes = 16 << 20
 )
 
 // Batch runs many independent operations in few requests. There may be any number of them. The
@@ -49,19 +51,18 @@ func (t *Table) Batch(ctx context.Context, operations ...Operation) ([]Result, e
 }
 
 // BatchAtomic runs all operations or none. All keys must be in one slot, unless the table allows
-// any keys: see [Slot]. If a condition does not hold, nothing is written, and applied is false.
-func (t *Table) BatchAtomic(
-	ctx context.Context, operations ...Operation,
-) (applied bool, results []Result, err error) {
+// any keys: see [Slot]. If an operation fails or its condition does not hold, nothing is applied,
+// and the [Error] names the operation.
+func (t *Table) BatchAtomic(ctx context.Context, operations ...Operation) ([]Result, error) {
 	if slices.ContainsFunc(operations, func(operation Operation) bool { return operation.wire.GetTxn() != nil }) {
-		return false, nil, invalidOption(errors.New("an atomic batch cannot have an add with a TTL: use Txn"))
+		return nil, invalidOption(errors.New("an atomic batch cannot have an add with a TTL: use Txn"))
 	}
-	request := &wire.BatchRequest{Table: t.name, Operations: toWire(operations), Atomic: true}
+	request := &wire.BatchRequest{Table: t.name, Operations: toWire(operations), Atomic: true, MaxReadBytes: maxReadBytes}
 	response := &wire.BatchResponse{}
-	if _, err := t.runOperations(ctx, operations, "KV/Batch", request, &request.Retry, response); err != nil {
-		return false, nil, err
+	if _, err := t.runOperations(ctx, operations, "KV/Batch", request, &request.Sequence, response); err != nil {
+		return nil, err
 	}
-	return response.GetApplied(), resultsOf(operations, response.GetResults()), nil
+	return resultsOf(operations, response.GetResults()), nil
 }
 
 // DeletePrefix deletes all keys with a prefix, and returns their number. It is not atomic, and the
@@ -143,9 +144,9 @@ func repeatable(operations []Operation, results []Result) []int {
 
 // batchRequest runs one request of independent operations. With an error, all results have it.
 func (t *Table) batchRequest(ctx context.Context, operations []Operation) ([]Result, error) {
-	request := &wire.BatchRequest{Table: t.name, Operations: toWire(operations)}
+	request := &wire.BatchRequest{Table: t.name, Operations: toWire(operations), MaxReadBytes: maxReadBytes}
 	response := &wire.BatchResponse{}
-	history, err := t.runOperations(ctx, operations, "KV/Batch", request, &request.Retry, response)
+	history, err := t.runOperations(ctx, operations, "KV/Batch", request, &request.Sequence, response)
 	if err == nil && len(response.GetResults()) != len(operations) {
 		err = &Error{Kind: ErrInternal, Message: "the results do not match the operations"}
 	}
@@ -164,7 +165,7 @@ func (t *Table) batchRequest(ctx context.Context, operations []Operation) ([]Res
 		lastWrite, isWritten := lastWrites[operation.key]
 		didNotFit := failure.GetDetail().GetOverLimit().GetWhat() == wire.Limit_LIMIT_READ_BYTES
 		switch {
-		case failure != nil && operation.isWrite:
+		case failure != nil && results[index].Err != nil && operation.isWrite:
 			// An earlier attempt may have applied it.
 			results[index].Err = withHistory(history, failure)
 		case didNotFit && !isWritten && operation.wire.GetGet() != nil:
@@ -177,10 +178,10 @@ func (t *Table) batchRequest(ctx context.Context, operations []Operation) ([]Res
 	return results, nil
 }
 
-// runOperations runs a request with several operations. It sets the request's retry if one of them is
-// a write.
+// runOperations runs a request with several operations. It sets the request's sequence if one of them
+// is a write.
 func (t *Table) runOperations(
-	ctx context.Context, operations []Operation, method string, request proto.Message, retry **wire.Retry,
+	ctx context.Context, operations []Operation, method string, request proto.Message, sequence **wire.Sequence,
 	response proto.Message,
 ) (attemptHistory, error) {
 	if err := checkOperations(operations); err != nil {
@@ -191,8 +192,8 @@ func (t *Table) runOperations(
 		call.key, call.hasKey = operations[0].key, true
 	}
 	if slices.ContainsFunc(operations, func(operation Operation) bool { return operation.isWrite }) {
-		*retry = &wire.Retry{}
-		call.number(*retry, storedResponses(request))
+		*sequence = &wire.Sequence{}
+		call.number(*sequence, storedResponses(request))
 		defer t.core.sequences.end(call.ticket)
 	}
 	err := call.run(ctx, method, request, response)

@@ -38,9 +38,9 @@ type call struct {
 	hasKey     bool
 	// Identifies a write. It is a part of the request, and each attempt updates it. Nil: the call has
 	// no sequence number.
-	retry  *wire.Retry
-	ticket ticket
-	effect effect
+	sequence *wire.Sequence
+	ticket   ticket
+	effect   effect
 	// 0: that of the client.
 	attemptTimeout time.Duration
 
@@ -56,14 +56,15 @@ type call struct {
 	busy bool
 }
 
-// unary makes a call with one response, until it has a result. A write has a retry, which is a part
-// of the request.
+// unary makes a call with one response, until it has a result. A write has a sequence, which is a
+// part of the request.
 func (t *Table) unary(
-	ctx context.Context, key, method string, request proto.Message, retry *wire.Retry, response proto.Message,
+	ctx context.Context, key, method string, request proto.Message, sequence *wire.Sequence,
+	response proto.Message,
 ) error {
 	call := t.newCall(key)
-	if retry != nil {
-		call.number(retry, 1)
+	if sequence != nil {
+		call.number(sequence, 1)
 		defer t.core.sequences.end(call.ticket)
 	}
 	return call.run(ctx, method, request, response)
@@ -74,11 +75,11 @@ func (t *Table) newCall(key string) *call {
 }
 
 // number gives a write its sequence number.
-func (c *call) number(retry *wire.Retry, responses int) {
-	c.retry, c.effect = retry, sequenced
+func (c *call) number(sequence *wire.Sequence, responses int) {
+	c.sequence, c.effect = sequence, sequenced
 	c.ticket = c.sequences.begin(uint64(responses))
-	retry.Client = c.ticket.session.client
-	retry.Sequence = c.ticket.sequence
+	sequence.ClientId = c.ticket.session.client
+	sequence.Number = c.ticket.sequence
 }
 
 // run makes attempts until there is a result.
@@ -88,7 +89,7 @@ func (c *call) run(ctx context.Context, method string, request, response proto.M
 	if !hasDeadline {
 		deadline = c.started.Add(c.options.deadline)
 	}
-	if latest := c.started.Add(maxWriteAge); c.retry != nil && deadline.After(latest) {
+	if latest := c.started.Add(maxWriteAge); c.sequence != nil && deadline.After(latest) {
 		deadline = latest
 	}
 	c.deadline = deadline
@@ -101,10 +102,10 @@ func (c *call) run(ctx context.Context, method string, request, response proto.M
 	defer cancel()
 	for {
 		c.choose(ctx)
-		if c.retry != nil {
-			c.retry.LowestUnacknowledged = c.sequences.lowestInFlight(c.ticket)
-			c.retry.Attempt = c.history.ambiguous
-			c.retry.AgeMs = uint64(time.Since(c.started).Milliseconds())
+		if c.sequence != nil {
+			c.sequence.LowestUnacknowledged = c.sequences.lowestInFlight(c.ticket)
+			c.sequence.Attempt = c.history.ambiguous
+			c.sequence.AgeMs = uint64(time.Since(c.started).Milliseconds())
 		}
 		failure := c.throttled(ctx, method, request, response)
 		if failure == nil {

@@ -104,12 +104,13 @@ const (
 )
 
 // Condition is the condition of a write. If it does not hold, nothing is written, and the result
-// says so. A write has at most one condition.
+// says so. In a transaction or an atomic batch it is [ErrConditionNotMet]. A write has at most one
+// condition.
 type Condition struct{ is *wire.Condition }
 
 // IfAbsent writes only if the key does not exist.
 func IfAbsent() Condition {
-	return Condition{&wire.Condition{Is: &wire.Condition_Absent{Absent: true}}}
+	return Condition{&wire.Condition{Is: &wire.Condition_Exists{Exists: false}}}
 }
 
 // IfExists writes only if the key exists.
@@ -117,7 +118,7 @@ func IfExists() Condition {
 	return Condition{&wire.Condition{Is: &wire.Condition_Exists{Exists: true}}}
 }
 
-// IfVersion writes only if the key has this version.
+// IfVersion writes only if the key has this version. 0: only if it does not exist.
 func IfVersion(version uint64) Condition {
 	return Condition{&wire.Condition{Is: &wire.Condition_Version{Version: version}}}
 }
@@ -167,14 +168,18 @@ func (c Cursor) scan(r *wire.ScanRequest)   { r.Cursor = c }
 func (s Snapshot) scan(r *wire.ScanRequest) { r.SnapshotMs = milliseconds(time.Duration(s)) }
 
 func (i In) query(r *wire.QueryRequest) {
-	r.Which = &wire.QueryRequest_In{In: &wire.IndexValues{Values: i}}
+	r.Which = &wire.QueryRequest_AnyOf{AnyOf: &wire.IndexValues{Values: i}}
 }
-func (m missing) query(r *wire.QueryRequest) { r.Which = &wire.QueryRequest_Missing{Missing: bool(m)} }
-func (e Equals) query(r *wire.QueryRequest)  { r.Which = &wire.QueryRequest_Equals{Equals: string(e)} }
-func (p Prefix) query(r *wire.QueryRequest)  { r.Which = &wire.QueryRequest_Prefix{Prefix: string(p)} }
-func (f From) query(r *wire.QueryRequest)    { rangeOf(r).From = (*string)(&f) }
-func (t To) query(r *wire.QueryRequest)      { rangeOf(r).To = (*string)(&t) }
-func (l Limit) query(r *wire.QueryRequest)   { r.Limit = uint64(l) }
+
+func (missing) query(r *wire.QueryRequest) {
+	r.Which = &wire.QueryRequest_Missing_{Missing: &wire.QueryRequest_Missing{}}
+}
+
+func (e Equals) query(r *wire.QueryRequest) { r.Which = &wire.QueryRequest_Equals{Equals: string(e)} }
+func (p Prefix) query(r *wire.QueryRequest) { r.Which = &wire.QueryRequest_Prefix{Prefix: string(p)} }
+func (f From) query(r *wire.QueryRequest)   { rangeOf(r).Start = (*string)(&f) }
+func (t To) query(r *wire.QueryRequest)     { rangeOf(r).End = (*string)(&t) }
+func (l Limit) query(r *wire.QueryRequest)  { r.Limit = uint64(l) }
 
 func (v reverse) query(r *wire.QueryRequest)  { r.Reverse = bool(v) }
 func (k keysOnly) query(r *wire.QueryRequest) { r.KeysOnly = bool(k) }

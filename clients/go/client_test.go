@@ -7,13 +7,18 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"trilith.dev/client/internal/wire"
 )
@@ -118,11 +123,58 @@ func TestDeadlinesHold(t *testing.T) {
 // refuseCalls answers as a node that has no leader for the partition.
 func refuseCalls(_ string, _ grpc.ServerStream) error {
 	detail := &wire.ErrorDetail{Reason: wire.Reason_REASON_WRITE_QUEUE_FULL, RetryAfterMs: 5}
-	busy, err := status.New(codes.Unavailable, "busy").WithDetails(detail)
+	return rejection(codes.Unavailable, detail)
+}
+
+// rejection returns an error as a node sends it.
+func rejection(code codes.Code, detail *wire.ErrorDetail) error {
+	encoded, err := proto.Marshal(detail)
 	if err != nil {
 		return err
 	}
-	return busy.Err()
+	details := []*anypb.Any{{TypeUrl: errorDetailType, Value: encoded}}
+	return status.ErrorProto(&spb.Status{Code: int32(code), Details: details})
+}
+
+func TestAFailedConditionIsAResultUnlessTheCallIsAtomic(t *testing.T) {
+	detail := &wire.ErrorDetail{
+		Reason: wire.Reason_REASON_CONDITION_NOT_MET,
+		Detail: &wire.ErrorDetail_ConditionNotMet{ConditionNotMet: &wire.ConditionNotMet{CurrentVersion: 7}},
+	}
+	client := connect(t, startNode(t, func(method string, stream grpc.ServerStream) error {
+		batch := &wire.BatchRequest{}
+		if method != "/trilith.v1.KV/Batch" || stream.RecvMsg(batch) != nil || batch.GetAtomic() {
+			return rejection(codes.Aborted, detail)
+		}
+		failure := &wire.Result_Failure{Failure: &wire.Failure{Code: int32(codes.Aborted), Detail: detail}}
+		return stream.SendMsg(&wire.BatchResponse{Results: []*wire.Result{{Result: failure}}})
+	}))
+	ctx := t.Context()
+	if put, err := client.Put(ctx, "k", nil, IfAbsent()); err != nil || put != (PutResult{Version: 7}) {
+		t.Error(put, err)
+	}
+	if deleted, err := client.Delete(ctx, "k", IfVersion(1)); err != nil || deleted != (DeleteResult{Version: 7}) {
+		t.Error(deleted, err)
+	}
+	if added, err := client.Add(ctx, "k", 1, IfAbsent()); err != nil || added != (AddResult{Version: 7}) {
+		t.Error(added, err)
+	}
+	put := Put("k", nil, IfAbsent())
+	if results, err := client.Batch(ctx, put); err != nil || !slices.Equal(results, []Result{{Version: 7}}) {
+		t.Error(results, err)
+	}
+	if _, err := client.BatchAtomic(ctx, put); !errors.Is(err, ErrConditionNotMet) {
+		t.Error(err)
+	}
+}
+
+func TestAProgramCanRegisterItsOwnStubs(t *testing.T) {
+	if _, err := protoregistry.GlobalFiles.FindFileByPath("trilith/v1/kv.proto"); err == nil {
+		t.Error("the client has registered the public file")
+	}
+	if _, err := protoregistry.GlobalTypes.FindMessageByURL(errorDetailType); err == nil {
+		t.Error("the client has registered a public message")
+	}
 }
 
 func TestNoGoroutineIsLeftAfterClose(t *testing.T) {
@@ -156,7 +208,7 @@ func TestNoGoroutineIsLeftAfterClose(t *testing.T) {
 
 func TestClosingTheClientEndsItsLocks(t *testing.T) {
 	client := connect(t, startNode(t, func(_ string, stream grpc.ServerStream) error {
-		return stream.SendMsg(&wire.PutResponse{Applied: true, Version: 1})
+		return stream.SendMsg(&wire.PutResponse{Version: 1})
 	}))
 	lock, err := client.Lock(t.Context(), "k", TTL(time.Hour))
 	if err != nil || !lock.Held() {

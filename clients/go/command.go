@@ -26,7 +26,7 @@ import (
 // An error of the command is [ErrCommand]. Scripts can also return an [*Error] as an element, and a
 // map whose keys are not strings, which becomes an array of pairs.
 func (t *Table) Command(ctx context.Context, name string, arguments ...any) (any, error) {
-	request := &wire.CommandRequest{Table: t.name, Arguments: [][]byte{[]byte(name)}, Retry: &wire.Retry{}}
+	request := &wire.CommandRequest{Table: t.name, Arguments: [][]byte{[]byte(name)}, Sequence: &wire.Sequence{}}
 	for _, argument := range arguments {
 		encoded, err := encodeArgument(argument)
 		if err != nil {
@@ -35,7 +35,8 @@ func (t *Table) Command(ctx context.Context, name string, arguments ...any) (any
 		request.Arguments = append(request.Arguments, encoded)
 	}
 	response := &wire.CommandResponse{}
-	if err := t.unary(ctx, guessKey(request.Arguments), "KV/Command", request, request.Retry, response); err != nil {
+	err := t.unary(ctx, guessKey(request.Arguments), "KV/Command", request, request.Sequence, response)
+	if err != nil {
 		return nil, err
 	}
 	reply := replyOf(response.GetReply())

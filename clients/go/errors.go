@@ -39,7 +39,8 @@ const (
 	// Another key with the same {tag} has the same value in a unique index. See the fields Index and
 	// Key of [Error].
 	ErrUniqueViolation ErrorKind = "UniqueViolation"
-	// The condition of an operation in a transaction does not hold. See the field Operation of [Error].
+	// The condition of an operation in a transaction or an atomic batch does not hold. See the field
+	// Operation of [Error].
 	ErrConditionNotMet ErrorKind = "ConditionNotMet"
 	// A Redis command has replied with an error. See the field Code of [Error].
 	ErrCommand ErrorKind = "Command"
@@ -90,7 +91,8 @@ type Error struct {
 	// Empty: the error is not from a node, or this client does not know its reason.
 	Reason Reason
 
-	// The operation at which a transaction was rolled back, such as "then[1]" or "otherwise[0]".
+	// The operation at which a transaction or an atomic batch was rolled back, such as "then[1]",
+	// "otherwise[0]" or "operations[2]".
 	Operation string
 	// The first word of the message of [ErrCommand], such as "WRONGTYPE".
 	Code string
@@ -104,6 +106,8 @@ type Error struct {
 	// The partition of [ErrCompacted], the position of the watch, and the oldest possible one.
 	Partition, Requested, Oldest uint64
 
+	// The version of the key of [ErrConditionNotMet].
+	currentVersion uint64
 	// Why there were no further attempts: an error of the context.
 	cause error
 }
@@ -149,6 +153,8 @@ func errorOf(failure *wire.Failure) *Error {
 		Partition: detail.GetCompacted().GetPartition(),
 		Requested: detail.GetCompacted().GetRequested(),
 		Oldest:    detail.GetCompacted().GetOldest(),
+
+		currentVersion: detail.GetConditionNotMet().GetCurrentVersion(),
 	}
 }
 

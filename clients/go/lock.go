@@ -14,6 +14,8 @@ import (
 const (
 	defaultLockTTL = 10 * time.Second
 	minLockTTL     = time.Second
+	// It is valid in a table that allows only JSON.
+	defaultLockValue = "{}"
 	// How long a node waits for the deletion of a key before it responds.
 	awaitDeletion = 500 * time.Millisecond
 	// The interval of attempts if the rest of the wait is shorter than that.
@@ -25,7 +27,7 @@ const (
 // least one second.
 type LockOption interface{ lock(*Lock) }
 
-// Value is the value of a lock's key, such as the name of its holder.
+// Value is the value of a lock's key, such as the name of its holder. The default, also for nil, is {}.
 type Value []byte
 
 func (v Value) lock(l *Lock) { l.value = v }
@@ -71,6 +73,9 @@ func (t *Table) TryLock(
 	lock := &Lock{table: t, key: name, ttl: defaultLockTTL}
 	for _, option := range options {
 		option.lock(lock)
+	}
+	if lock.value == nil {
+		lock.value = []byte(defaultLockValue)
 	}
 	if lock.ttl < minLockTTL {
 		return nil, invalidOption(errors.New("the TTL of a lock must be at least one second"))
@@ -224,15 +229,15 @@ func (l *Lock) renew(ctx context.Context, deadline time.Time) (bool, error) {
 		Key:       []byte(l.key),
 		Change:    &wire.ModifyRequest_Renew{Renew: &wire.Renew{Lifetime: lifetime, KeepVersion: true}},
 		Condition: IfVersion(l.token).is,
-		Retry:     &wire.Retry{},
+		Sequence:  &wire.Sequence{},
 	}, &wire.ModifyResponse{}
 	call := l.table.newCall(l.key)
 	// If a node hangs, there must be time left for another one.
 	call.attemptTimeout = min(call.options.attemptTimeout, l.ttl/3)
-	call.number(request.Retry, 1)
+	call.number(request.Sequence, 1)
 	defer call.sequences.end(call.ticket)
 	err := call.run(ctx, "KV/Modify", request, response)
-	return response.GetApplied(), err
+	return err == nil, resultOfError(err).Err
 }
 
 // isTransient reports whether an error does not end the wait for a lock.

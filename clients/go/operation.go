@@ -155,7 +155,6 @@ func toWire(operations []Operation) []*wire.Operation {
 	return converted
 }
 
-// resultsOf converts the results of operations. An atomic batch can end before its last operation.
 func resultsOf(operations []Operation, results []*wire.Result) []Result {
 	converted := make([]Result, min(len(operations), len(results)))
 	for index := range converted {
@@ -169,14 +168,13 @@ func (o Operation) resultOf(result *wire.Result) Result {
 	case *wire.Result_Get:
 		return Result{Item: itemOf(result.Get.GetItem())}
 	case *wire.Result_Put:
-		return Result{OK: result.Put.GetApplied(), Version: result.Put.GetVersion()}
+		return Result{OK: true, Version: result.Put.GetVersion()}
 	case *wire.Result_Delete:
-		return Result{OK: result.Delete.GetDeleted(), Version: result.Delete.GetVersion()}
+		return Result{OK: result.Delete.GetDeleted()}
 	case *wire.Result_Exists:
 		return Result{OK: result.Exists.GetExists()}
 	case *wire.Result_Modify:
-		modified := result.Modify
-		return Result{OK: modified.GetApplied(), Version: modified.GetVersion(), Number: modified.GetNumber()}
+		return Result{OK: true, Version: result.Modify.GetVersion(), Number: result.Modify.GetNumber()}
 	case *wire.Result_Txn:
 		// An add with a TTL.
 		if results := result.Txn.GetResults(); len(results) == 1 {
@@ -187,7 +185,16 @@ func (o Operation) resultOf(result *wire.Result) Result {
 			return added
 		}
 	case *wire.Result_Failure:
-		return Result{Err: errorOf(result.Failure)}
+		return resultOfError(errorOf(result.Failure))
 	}
 	return Result{Err: &Error{Kind: ErrInternal, Message: "the result does not match the operation"}}
+}
+
+// resultOfError converts the error of an independent operation. A condition that does not hold is an
+// error for nodes, but a result for the caller.
+func resultOfError(err error) Result {
+	if failed, isOfNode := errors.AsType[*Error](err); isOfNode && failed.Kind == ErrConditionNotMet {
+		return Result{Version: failed.currentVersion}
+	}
+	return Result{Err: err}
 }

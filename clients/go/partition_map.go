@@ -40,7 +40,8 @@ func newPartitionMap(response *wire.MapResponse) *partitionMap {
 	}
 	addresses := map[string]string{}
 	for _, node := range response.GetNodes() {
-		if address := node.GetAddresses().GetGrpc(); address != "" && node.GetState() != wire.NodeState_REMOVED {
+		address := node.GetAddresses().GetGrpc()
+		if address != "" && node.GetState() != wire.NodeState_NODE_STATE_REMOVED {
 			addresses[string(node.GetNode())] = address
 			m.nodes = append(m.nodes, address)
 		}

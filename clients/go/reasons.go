@@ -18,7 +18,7 @@ const (
 	ReasonBadToken Reason = "BAD_TOKEN"
 	// The node does not support the request.
 	ReasonNotSupported Reason = "NOT_SUPPORTED"
-	// Another write has used the sequence number or the idempotency key.
+	// Another write has used the sequence number or the request id.
 	ReasonSequenceReused Reason = "SEQUENCE_REUSED"
 	// The credentials are missing, wrong or expired.
 	ReasonUnauthenticated Reason = "UNAUTHENTICATED"
@@ -247,7 +247,7 @@ func rowOf(failure *wire.Failure) row {
 	case wire.Reason_REASON_COMPACTED:
 		return row{ReasonCompacted, invalid, ErrCompacted}
 	case wire.Reason_REASON_CONDITION_NOT_MET:
-		return row{ReasonConditionNotMet, refused, ErrConditionNotMet}
+		return row{ReasonConditionNotMet, invalid, ErrConditionNotMet}
 	case wire.Reason_REASON_UNIQUE_VIOLATION:
 		return row{ReasonUniqueViolation, refused, ErrUniqueViolation}
 	case wire.Reason_REASON_VIOLATES_CONSTRAINT:

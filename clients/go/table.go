@@ -81,9 +81,12 @@ func (t *Table) Put(ctx context.Context, key string, value []byte, options ...Pu
 		return PutResult{}, err
 	}
 	response := &wire.PutResponse{}
-	request.Retry = &wire.Retry{}
-	err = t.unary(ctx, key, "KV/Put", request, request.Retry, response)
-	return PutResult{response.GetApplied(), response.GetVersion()}, err
+	request.Sequence = &wire.Sequence{}
+	if err := t.unary(ctx, key, "KV/Put", request, request.Sequence, response); err != nil {
+		result := resultOfError(err)
+		return PutResult{Version: result.Version}, result.Err
+	}
+	return PutResult{Applied: true, Version: response.GetVersion()}, nil
 }
 
 // PutJSON writes a value as JSON, as json.Marshal encodes it. [Item.JSON] decodes it.
@@ -102,9 +105,12 @@ func (t *Table) Delete(ctx context.Context, key string, conditions ...Condition)
 		return DeleteResult{}, err
 	}
 	response := &wire.DeleteResponse{}
-	request.Retry = &wire.Retry{}
-	err = t.unary(ctx, key, "KV/Delete", request, request.Retry, response)
-	return DeleteResult{response.GetDeleted(), response.GetVersion()}, err
+	request.Sequence = &wire.Sequence{}
+	if err := t.unary(ctx, key, "KV/Delete", request, request.Sequence, response); err != nil {
+		result := resultOfError(err)
+		return DeleteResult{Version: result.Version}, result.Err
+	}
+	return DeleteResult{Deleted: response.GetDeleted()}, nil
 }
 
 // Exists checks whether a key exists.
@@ -134,15 +140,17 @@ func (t *Table) modify(ctx context.Context, operation Operation) Result {
 	result, err := &wire.Result{}, operation.err
 	if request := operation.wire.GetModify(); request != nil {
 		response := &wire.ModifyResponse{}
-		request.Table, request.Retry, result.Result = t.name, &wire.Retry{}, &wire.Result_Modify{Modify: response}
-		err = t.unary(ctx, operation.key, "KV/Modify", request, request.Retry, response)
+		request.Table, request.Sequence = t.name, &wire.Sequence{}
+		result.Result = &wire.Result_Modify{Modify: response}
+		err = t.unary(ctx, operation.key, "KV/Modify", request, request.Sequence, response)
 	} else if request := operation.wire.GetTxn(); request != nil {
 		response := &wire.TxnResponse{}
-		request.Table, request.Retry, result.Result = t.name, &wire.Retry{}, &wire.Result_Txn{Txn: response}
-		err = t.unary(ctx, operation.key, "KV/Txn", request, request.Retry, response)
+		request.Table, request.Sequence = t.name, &wire.Sequence{}
+		result.Result = &wire.Result_Txn{Txn: response}
+		err = t.unary(ctx, operation.key, "KV/Txn", request, request.Sequence, response)
 	}
 	if err != nil {
-		return Result{Err: err}
+		return resultOfError(err)
 	}
 	return operation.resultOf(result)
 }

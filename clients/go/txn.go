@@ -35,7 +35,7 @@ type Compare struct {
 
 // KeyAbsent holds if the key does not exist.
 func KeyAbsent(key string) Compare {
-	return Compare{key, &wire.Compare{Key: []byte(key), That: &wire.Compare_Absent{Absent: true}}}
+	return Compare{key, &wire.Compare{Key: []byte(key), That: &wire.Compare_Exists{Exists: false}}}
 }
 
 // KeyExists holds if the key exists.
@@ -49,7 +49,7 @@ func VersionIs(key string, version uint64) Compare {
 	return Compare{key, &wire.Compare{Key: []byte(key), That: that}}
 }
 
-// VersionBelow holds if the version of the key is lower than this one.
+// VersionBelow holds if the version of the key is lower than this one. An absent key has the version 0.
 func VersionBelow(key string, version uint64) Compare {
 	that := &wire.Compare_VersionBelow{VersionBelow: version}
 	return Compare{key, &wire.Compare{Key: []byte(key), That: that}}
@@ -68,7 +68,9 @@ func ValueIs(key string, value []byte) Compare {
 
 // Txn runs a transaction.
 func (t *Table) Txn(ctx context.Context, txn Txn) (TxnResult, error) {
-	request := &wire.TxnRequest{Table: t.name, Then: toWire(txn.Then), Otherwise: toWire(txn.Else)}
+	request := &wire.TxnRequest{
+		Table: t.name, Then: toWire(txn.Then), Otherwise: toWire(txn.Else), MaxReadBytes: maxReadBytes,
+	}
 	var operations []Operation
 	for _, compare := range txn.If {
 		request.Compares = append(request.Compares, compare.wire)
@@ -76,7 +78,7 @@ func (t *Table) Txn(ctx context.Context, txn Txn) (TxnResult, error) {
 	}
 	operations = append(append(operations, txn.Then...), txn.Else...)
 	response := &wire.TxnResponse{}
-	if _, err := t.runOperations(ctx, operations, "KV/Txn", request, &request.Retry, response); err != nil {
+	if _, err := t.runOperations(ctx, operations, "KV/Txn", request, &request.Sequence, response); err != nil {
 		return TxnResult{}, err
 	}
 	run := txn.Then

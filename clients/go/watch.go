@@ -65,9 +65,9 @@ func (w *Watch) keyRange() *wire.KeyRange {
 // EventKind is the kind of an [Event].
 type EventKind int
 
-// The kinds of events.
+// The kinds of events, with the numbers of the protocol.
 const (
-	EventPut EventKind = iota
+	EventPut EventKind = iota + 1
 	EventDelete
 	// The item expired.
 	EventExpire

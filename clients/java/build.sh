@@ -16,7 +16,7 @@ done
 
 mkdir -p "$1"
 out=$(cd "$1" && pwd)
-sources=$(cd "$here" && find . ../../proto/trilith -type f -not -path './target/*' -print0 |
+sources=$(cd "$here" && find . ../../proto/trilith/v1 -type f -not -path './target/*' -print0 |
     LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum)
 if [ "$(cat "$out/built" 2>/dev/null)" = "$sources" ]; then
     exit 0

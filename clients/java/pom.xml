@@ -70,8 +70,7 @@
             <sourceDirectory>${project.basedir}/../../proto</sourceDirectory>
           </sourceDirectories>
           <includes>
-            <include>trilith/v1/kv.proto</include>
-            <include>trilith/v1/admin.proto</include>
+            <include>trilith/v1/*.proto</include>
           </includes>
           <binaryMavenPlugins>
             <binaryMavenPlugin>

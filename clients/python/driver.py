@@ -67,7 +67,9 @@ def condition(call: dict[str, Any]) -> Any:
 
 
 def compare(call: dict[str, Any]) -> Any:
-    return LOCKS[call["guard"]].guard if "guard" in call else (to_bytes(call["key"]), condition(call))
+    if "guard" in call:
+        return LOCKS[call["guard"]].guard
+    return to_bytes(call["key"]), trilith.Version(call["version"]) if "version" in call else condition(call)
 
 
 def key_call(call: dict[str, Any]) -> tuple[str, dict[str, Any]]:
@@ -151,7 +153,7 @@ def start(client: Any, call: dict[str, Any]) -> Any:
         case "observe":
             return table.election(key).observe()
         case "create_table":
-            options = given(call, "partitions", "json_only") | given_times(call, "default_ttl")
+            options = given(call, "partitions", "json_only", "if_absent") | given_times(call, "default_ttl")
             return client.create_table(call["table"], **options)
         case "list_tables":
             return client.list_tables()
@@ -169,6 +171,8 @@ def call_json(call: dict[str, Any], result: Any) -> Any:
     match call["op"]:
         case "command":
             return reply_json(result)
+        case "batch":
+            return {"results": results_json(result)}
         case "get" if call.get("json") and result is not None:
             return {**result_json(result), "json": result.json()}
         case "lock" | "campaign" if result is not None:
@@ -199,8 +203,6 @@ def result_json(result: Any) -> Any:
             return {"value": from_bytes(result.value), "token": result.token}
         case trilith.Page():
             return {"items": [item_json(item) for item in result.items], "cursor": from_bytes(result.cursor)}
-        case trilith.BatchResult():
-            return {"applied": result.applied, "results": results_json(result.results)}
         case trilith.TxnResult():
             return {"succeeded": result.succeeded, "results": results_json(result.results)}
     return result

@@ -30,7 +30,7 @@ class Arguments(unittest.TestCase):
             lambda: db.add("k", None),
             lambda: db.patch("k", {"a": float("nan")}),
             lambda: db.txn([], [trilith.Put("k", None)]),
-            lambda: db.txn([("k", "value")]),
+            lambda: db.txn([("k", trilith.Version("7"))]),
             lambda: db.command("SET", "k", None),
             lambda: db.command("SET", "k", True),
             lambda: db.command(["GET", "k"]),
@@ -51,6 +51,26 @@ class Arguments(unittest.TestCase):
         for number, call in enumerate(calls):
             with self.subTest(number):
                 self.assertRaises((TypeError, ValueError), call)
+
+    def test_a_compare_with_a_number_or_text_shows_the_explicit_forms(self):
+        db = trilith.Client(NO_NODE, deadline=0.05)
+        for ambiguous in [5, "paid"]:
+            with self.assertRaisesRegex(TypeError, r"a value as bytes.*trilith\.Version\(5\)"):
+                db.txn([("k", ambiguous)])
+
+    def test_a_compare_is_sent_with_its_meaning(self):
+        for comparison, field, value in [
+            (trilith.Version(7), "version_equals", 7),
+            (trilith.Version(0), "version_equals", 0),
+            (b"7", "value_equals", b"7"),
+            ("absent", "exists", False),
+            ("exists", "exists", True),
+        ]:
+            compare = _lists._compare(b"k", comparison)
+            self.assertEqual((compare.WhichOneof("that"), getattr(compare, field)), (field, value))
+
+    def test_an_item_has_its_value_as_text(self):
+        self.assertEqual(trilith.Item(b"k", "é".encode(), 1).text, "é")
 
     def test_no_part_of_a_long_batch_is_sent_before_its_error(self):
         with socket.create_server(("127.0.0.1", 0)) as node:

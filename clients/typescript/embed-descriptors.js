@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 
 const descriptors = readFileSync(new URL('../proto/client.desc', import.meta.url), 'base64');
-const source = `/** The descriptors of kv.proto and admin.proto, as a FileDescriptorSet in base64. */
+const source = `/** The descriptors of the public API, as a FileDescriptorSet in base64. */
 export const DESCRIPTORS =
   '${descriptors}';
 `;

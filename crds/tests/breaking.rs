@@ -1,6 +1,6 @@
 //! The CRDs and the OpenAPI document are compatible with those of all releases.
 //!
-//! The baselines are in `e2e/fixtures/releases`. `scripts/breaking.sh` checks the protos.
+//! The baselines are in `e2e/fixtures/releases`. `scripts/protos.sh` checks the protos.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 

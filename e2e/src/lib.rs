@@ -25,6 +25,7 @@
 //!   key_count           the number of keys in the description of a table
 //!   metrics             the metrics of a node, summed by a label
 //!   driver              clients in other languages
+//!   grpc                calls of any method with encoded messages
 //!   curl, browser       HTTP clients
 //!   http_connection     an HTTP client that keeps its connection and does not retry
 //!   redis               a real Redis for comparison, and generated commands
@@ -48,6 +49,7 @@ pub mod curl;
 pub mod disk;
 pub mod driver;
 pub mod files;
+pub mod grpc;
 pub mod history;
 pub mod http_connection;
 pub mod index_model;

@@ -211,6 +211,7 @@ impl TableCopy {
                 }
                 self.items.insert(key, (item.version, value));
             }
+            EventKind::Unspecified => anyhow::bail!("an event without a kind"),
             EventKind::Delete | EventKind::Expire => {
                 ensure!(event.item.is_none(), "a delete event with an item");
                 let before = event.before.as_ref().context("a delete event without a previous item")?;

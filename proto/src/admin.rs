@@ -69,10 +69,10 @@ macro_rules! admin_calls {
         nodes {
             list_nodes(ListNodesRequest) -> ListNodesResponse: |_| (Inspect, ReadOnly);
             can_restart(CanRestartRequest) -> CanRestartResponse: |_| (Inspect, ReadOnly);
-            drain_node(DrainNodeRequest) -> NodeResponse: |call| (Administer, Idempotent(call.node.clone()));
-            undrain_node(UndrainNodeRequest) -> NodeResponse:
+            drain_node(DrainNodeRequest) -> DrainNodeResponse: |call| (Administer, Idempotent(call.node.clone()));
+            undrain_node(UndrainNodeRequest) -> UndrainNodeResponse:
                 |call| (Administer, Idempotent(call.node.clone()));
-            remove_node(RemoveNodeRequest) -> NodeResponse: |call| (Administer, Idempotent(call.node.clone()));
+            remove_node(RemoveNodeRequest) -> RemoveNodeResponse: |call| (Administer, Idempotent(call.node.clone()));
         }
         compactions {
             compact_node(CompactNodeRequest) -> CompactNodeResponse: |call| {
@@ -115,7 +115,7 @@ macro_rules! admin_calls {
         }
         backups {
             start_backup(StartBackupRequest) -> StartBackupResponse: |_| (Administer, Idempotent(cluster()));
-            get_job(GetJobRequest) -> JobStatus: |_| (Administer, ReadOnly);
+            get_job(GetJobRequest) -> GetJobResponse: |_| (Administer, ReadOnly);
             list_backups(ListBackupsRequest) -> ListBackupsResponse: |_| (Administer, ReadOnly);
             verify_backup(VerifyBackupRequest) -> VerifyBackupResponse: |_| (Administer, ReadOnly);
             check_backup_store(CheckBackupStoreRequest) -> CheckBackupStoreResponse: |_| (Administer, ReadOnly);
@@ -124,11 +124,11 @@ macro_rules! admin_calls {
                 |call| (Administer, NotIdempotent(call.id.clone()));
             mark_backup(MarkBackupRequest) -> MarkBackupResponse:
                 |call| (Administer, NotIdempotent(call.name.clone()));
-            test_backup(TestBackupRequest) -> BackupJob:
+            test_backup(TestBackupRequest) -> TestBackupResponse:
                 |call| (Administer, NotIdempotent(call.source.clone().unwrap_or_default().backup));
-            restore_table(RestoreTableRequest) -> TableRestore:
+            restore_table(RestoreTableRequest) -> RestoreTableResponse:
                 |call| (Administer, NotIdempotent(call.name.clone()));
-            restore_cluster(RestoreClusterRequest) -> BackupJob: |_| (Administer, NotIdempotent(cluster()));
+            restore_cluster(RestoreClusterRequest) -> RestoreClusterResponse: |_| (Administer, NotIdempotent(cluster()));
         }
         scrubber {
             scrub(ScrubRequest) -> ScrubResponse:
@@ -157,7 +157,7 @@ macro_rules! implement {
 admin_calls!(implement);
 
 /// Only nodes send it, so it is not part of the service.
-impl AdminCall for v1::RecordEvents {
+impl AdminCall for crate::internal::RecordEvents {
     type Response = ();
     const NAME: &'static str = "RecordEvents";
 

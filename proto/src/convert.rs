@@ -276,8 +276,8 @@ impl From<v1::QueryResponse> for v1::ScanResponse {
     }
 }
 
-impl From<v1::meta_command::Command> for v1::MetaCommand {
-    fn from(command: v1::meta_command::Command) -> Self {
+impl From<crate::internal::meta_command::Command> for crate::internal::MetaCommand {
+    fn from(command: crate::internal::meta_command::Command) -> Self {
         Self { command: Some(command) }
     }
 }

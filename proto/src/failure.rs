@@ -3,19 +3,18 @@
 //! Each failure has a [`Reason`]. Its [`Row`] in `failure/table.rs` says whether anything was done, whether to
 //! retry, and how each protocol reports it. Decide by these, never by a message, a code or a delay.
 //!
-//! A failed unary call returns a gRPC status. Its details contain a `google.rpc.Status` with a
-//! `trilith.v1.ErrorDetail` in an `Any`, the format that gRPC tools expect. In streams the same
-//! error is sent as a [`Failure`].
+//! A failed call returns a gRPC status, with the details that `errors.proto` describes. In batches and streams
+//! the same error is sent as a [`Failure`].
 
 use std::time::Duration;
 
-use placement::{Bucket, NodeId, PartitionId};
+use placement::{NodeId, PartitionId};
 
 use crate::code::Code;
 use crate::redact::redact;
 use crate::v1::{
-    BadCursor, BadToken, Compacted, ErrorDetail, Failure, IndexNotReady, Limit, NotLeader, OutcomeUnknown,
-    OverLimit, Reason, SnapshotExpired, UniqueViolation, UnknownIndex, UnknownTable, User, WrongEpoch,
+    BadCursor, BadToken, Compacted, ConditionNotMet, ErrorDetail, Failure, IndexNotReady, Limit, NotLeader,
+    OutcomeUnknown, OverLimit, Reason, UniqueViolation, UnknownIndex, UnknownTable, User, WrongEpoch,
     error_detail::Detail,
 };
 
@@ -26,6 +25,9 @@ mod row;
 #[cfg(feature = "grpc")]
 mod status;
 mod table;
+
+/// A failure that quotes nothing long fits into this size.
+const MIN_TRUNCATED_BYTES: usize = 512;
 
 impl Reason {
     /// The name for programs, such as `DISK_FULL`.
@@ -67,6 +69,29 @@ impl Failure {
         self
     }
 
+    /// Limits the size of a failure that quotes long keys or names. The message and the details get half of
+    /// `max_bytes` each.
+    pub fn truncate(&mut self, max_bytes: usize) {
+        let max_bytes = max_bytes.max(MIN_TRUNCATED_BYTES) / 2;
+        let truncate = |text: &mut String| text.truncate(text.floor_char_boundary(max_bytes));
+        truncate(&mut self.message);
+        match self.detail.as_mut().and_then(|detail| detail.detail.as_mut()) {
+            // A part of the key would be another key.
+            Some(Detail::UniqueViolation(violation)) if violation.key.len() > max_bytes => {
+                violation.key.clear();
+            }
+            Some(
+                Detail::UnknownTable(UnknownTable { table: text })
+                | Detail::UnknownIndex(UnknownIndex { index: text })
+                | Detail::IndexNotReady(IndexNotReady { failed: text, .. })
+                | Detail::BadCursor(BadCursor { why: text })
+                | Detail::BadToken(BadToken { why: text })
+                | Detail::OutcomeUnknown(OutcomeUnknown { why: text, .. }),
+            ) => truncate(text),
+            _ => {}
+        }
+    }
+
     /// The status code. As in gRPC, a number without a meaning is [`Code::Unknown`].
     pub fn status_code(&self) -> Code {
         Code::try_from(self.code).unwrap_or(Code::Unknown)
@@ -87,7 +112,7 @@ impl Failure {
         self.detail.as_ref()?.detail.as_ref()
     }
 
-    /// Converts the failure of an operation, such as `then[1]`, to that of its transaction.
+    /// Converts the failure of an operation, such as `then[1]`, to that of its transaction or atomic batch.
     #[must_use]
     pub fn in_transaction(mut self, operation: &str) -> Self {
         self.message =
@@ -100,6 +125,20 @@ impl Failure {
     /// applied.
     pub fn failed_operation(&self) -> Option<&str> {
         Some(self.detail.as_ref()?.failed_operation.as_str()).filter(|operation| !operation.is_empty())
+    }
+
+    /// Whether the partition stores this failure like a response, so that all attempts at the write get it.
+    pub fn is_final(&self) -> bool {
+        self.reason() == Reason::ConditionNotMet || self.failed_operation().is_some()
+    }
+
+    /// The version of the key whose condition does not hold, if that is the cause. 0: the key is absent.
+    pub fn current_version(&self) -> Option<u64> {
+        if let Some(Detail::ConditionNotMet(unmet)) = self.details() {
+            Some(unmet.current_version)
+        } else {
+            None
+        }
     }
 
     /// Whether the operation may have been applied, or may still be applied.
@@ -163,9 +202,14 @@ pub fn rejected(why: impl Into<String>) -> Failure {
     Failure::new(Reason::FailedPrecondition, why)
 }
 
-/// The condition of an operation in a transaction does not hold.
-pub fn condition_not_met() -> Failure {
-    Failure::new(Reason::ConditionNotMet, "its condition does not hold")
+/// The condition of a write does not hold. The version of an absent key is 0.
+pub fn condition_not_met(current_version: u64) -> Failure {
+    let message = match current_version {
+        0 => "the condition does not hold: the key does not exist".to_owned(),
+        version => format!("the condition does not hold: the key has version {version}"),
+    };
+    Failure::new(Reason::ConditionNotMet, message)
+        .with_detail(Detail::ConditionNotMet(ConditionNotMet { current_version }))
 }
 
 /// A limit is exceeded.
@@ -345,12 +389,11 @@ pub fn no_leader_in_time(partition: PartitionId) -> Failure {
     Failure::new(Reason::NoLeader, message)
 }
 
-/// The read snapshot of a cursor is gone, or it covers only the buckets up to `covered_up_to`.
-pub fn snapshot_expired(covered_up_to: Option<Bucket>) -> Failure {
+/// The read snapshot of a cursor is gone.
+pub fn snapshot_expired() -> Failure {
     let message = "the cursor's read snapshot has expired, or the nodes that held it have stopped or lost the \
                    partition; restart without a cursor";
-    let expired = SnapshotExpired { covered_up_to: covered_up_to.map(|bucket| bucket.0.into()) };
-    Failure::new(Reason::SnapshotExpired, message).with_detail(Detail::SnapshotExpired(expired))
+    Failure::new(Reason::SnapshotExpired, message)
 }
 
 /// A node holds the maximum number of read snapshots.

@@ -1,8 +1,12 @@
-//! Collections and their tree nodes in [`Item`] messages.
+//! Collections and their tree nodes in [`Item`] messages, and published messages in [`Event`] messages.
 
 use bytes::Bytes;
 
-use crate::v1::{ContentKind, Item};
+use crate::internal::ChannelMessage;
+use crate::v1::event::Kind;
+use crate::v1::{ContentKind, Event, Item};
+
+const SHARD_PUBLISH: &str = "spublish";
 
 impl ContentKind {
     /// Whether items of this kind have elements in place of a value.
@@ -48,5 +52,24 @@ impl Item {
     /// an item.
     pub fn backup_position(&self) -> (&[u8], u64) {
         (&self.key, self.size)
+    }
+}
+
+impl ChannelMessage {
+    /// The event for a node that watches messages: the channel is its key, and the payload is its value.
+    pub fn into_event(self, position: Event) -> Event {
+        Event {
+            key: self.channel,
+            item: Some(Item { value: self.payload, ..Item::default() }),
+            redis_events: self.is_shard.then(|| SHARD_PUBLISH.to_owned()),
+            ..position
+        }
+    }
+
+    /// The reverse of [`Self::into_event`]. None: the event is a change.
+    pub fn from_event(event: Event) -> Option<Self> {
+        let is_message = event.kind() == Kind::Unspecified;
+        let is_shard = event.redis_events.is_some();
+        Some(Self { channel: event.key, payload: event.item?.value, is_shard }).filter(|_| is_message)
     }
 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::v1::{MetricsStep, NodeUsage, TableOperations};
+use crate::internal::{MetricsStep, NodeUsage, TableOperations};
 
 /// The number of buckets. The last one has all latencies over 13.1 s.
 pub const BUCKETS: usize = 77;
@@ -122,7 +122,7 @@ impl MetricsStep {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::v1::PartitionOperations;
+    use crate::internal::PartitionOperations;
 
     #[test]
     fn a_bound_belongs_to_the_bucket_below_it() {

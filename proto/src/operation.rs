@@ -1,23 +1,21 @@
-//! Operations, their results, and the properties of operations.
-//!
-//! ```text
-//!   PutRequest ───▶ OperationKind ───▶ v1::Operation ───▶ the leader of the partition
-//!                                                                  │
-//!   PutResponse ◀── TypedOperation::response ◀── v1::Result ◀──────┘
-//! ```
+//! The operations of the public API, their results, and their properties.
 //!
 //! A new operation needs a line in `operations!`, with the rights on its keys, and a decision for each
 //! property below.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 
-use crate::failure;
+use crate::internal::PartitionResponse;
+use crate::v1::condition::Is;
+use crate::v1::modify_request::Change;
 use crate::v1::{
-    BatchRequest, BatchResponse, ClearRequest, ClearResponse, CopyRequest, CopyResponse, DeleteRequest,
-    DeleteResponse, ExecuteRequest, ExecuteResponse, ExistsRequest, ExistsResponse, Failure, GetRequest,
-    GetResponse, ModifyRequest, ModifyResponse, Operation, PutRequest, PutResponse,
-    Result as OperationResult, Retry, TxnRequest, TxnResponse, modify_request::Change,
+    BatchRequest, BatchResponse, Condition, CopyRequest, CopyResponse, DeleteRequest, DeleteResponse,
+    ExistsRequest, ExistsResponse, Failure, GetRequest, GetResponse, ModifyRequest, ModifyResponse,
+    Operation, PutRequest, PutResponse, Result as OperationResult, Sequence, TxnRequest, TxnResponse,
 };
+use crate::{TypedOperation, failure};
 
 /// A right on keys, on a table or on the cluster.
 pub use crate::v1::grant::Right;
@@ -27,21 +25,12 @@ pub use crate::v1::operation::Operation as OperationKind;
 /// A result of any type: the content of a [`v1::Result`](crate::v1::Result).
 pub use crate::v1::result::Result as ResultKind;
 
-/// A request for an operation, with the type of its response.
-pub trait TypedOperation: Into<OperationKind> {
-    /// The response to this operation.
-    type Response;
-
-    /// Returns the response or the failure in a result of this operation.
-    fn response(result: impl Into<OperationResult>) -> Result<Self::Response, Failure>;
-}
-
 macro_rules! operations {
     ($($kind:ident($request:ident) -> $response:ident requires $rights:expr,)+) => {
         $(
             impl From<$request> for OperationKind {
                 fn from(request: $request) -> Self {
-                    Self::$kind(request.into())
+                    Self::$kind(request)
                 }
             }
 
@@ -54,8 +43,8 @@ macro_rules! operations {
             impl TypedOperation for $request {
                 type Response = $response;
 
-                fn response(result: impl Into<OperationResult>) -> Result<$response, Failure> {
-                    match result.into().result {
+                fn response(response: impl Into<PartitionResponse>) -> Result<$response, Failure> {
+                    match response.into().into_result().result {
                         Some(ResultKind::$kind(response)) => Ok(response),
                         Some(ResultKind::Failure(failure)) => Err(failure),
                         _ => Err(failure::mismatched_result()),
@@ -99,8 +88,6 @@ operations! {
     Txn(TxnRequest) -> TxnResponse requires [Right::Read],
     Modify(ModifyRequest) -> ModifyResponse requires [Right::Read, Right::Write],
     Copy(CopyRequest) -> CopyResponse requires [Right::Read, Right::Write],
-    Clear(ClearRequest) -> ClearResponse requires [Right::Write],
-    Execute(ExecuteRequest) -> ExecuteResponse requires [Right::Read, Right::Write],
 }
 
 impl OperationKind {
@@ -110,9 +97,7 @@ impl OperationKind {
         let permits_key = |key: &[u8]| self.rights().iter().all(|right| permits(key, *right));
         let own = match self {
             Self::Txn(txn) => txn.compares.iter().all(|compare| permits_key(&compare.key)),
-            Self::Copy(copy) => permits_key(&copy.from) && permits_key(&copy.to),
-            // The keys of commands are not known here.
-            Self::Clear(_) | Self::Execute(_) => permits_key(&[]),
+            Self::Copy(copy) => permits_key(&copy.source) && permits_key(&copy.destination),
             Self::Batch(_) => true,
             // It extends the life of the item. A table that does so for all reads needs no right.
             Self::Get(get) if get.touch_ms > 0 => permits_key(&get.key) && permits(&get.key, Right::Write),
@@ -129,7 +114,7 @@ impl OperationKind {
             | Self::Delete(DeleteRequest { key, .. })
             | Self::Exists(ExistsRequest { key, .. })
             | Self::Modify(ModifyRequest { key, .. }) => Some(key),
-            Self::Batch(_) | Self::Txn(_) | Self::Copy(_) | Self::Clear(_) | Self::Execute(_) => None,
+            Self::Batch(_) | Self::Txn(_) | Self::Copy(_) => None,
         }
     }
 
@@ -138,7 +123,7 @@ impl OperationKind {
         fn collect<'a>(kind: &'a OperationKind, keys: &mut Vec<&'a Bytes>) {
             match kind {
                 OperationKind::Txn(txn) => keys.extend(txn.compares.iter().map(|compare| &compare.key)),
-                OperationKind::Copy(copy) => keys.extend([&copy.from, &copy.to]),
+                OperationKind::Copy(copy) => keys.extend([&copy.source, &copy.destination]),
                 _ => keys.extend(kind.key()),
             }
             kind.inner().for_each(|inner| collect(inner, keys));
@@ -152,8 +137,7 @@ impl OperationKind {
     pub fn first_key(&self) -> Option<&Bytes> {
         let own = match self {
             Self::Txn(txn) => txn.compares.first().map(|compare| &compare.key),
-            Self::Copy(copy) => Some(&copy.from),
-            Self::Execute(execute) => execute.environment.as_ref().map(|environment| &environment.key),
+            Self::Copy(copy) => Some(&copy.source),
             _ => self.key(),
         };
         own.or_else(|| self.inner().find_map(Self::first_key))
@@ -179,47 +163,43 @@ impl OperationKind {
         first.iter_mut().chain(second).filter_map(|operation| operation.operation.as_mut())
     }
 
-    /// The retry information of a write. None: there is none, or the operation is never retried as
-    /// the same write.
-    pub fn retry(&self) -> Option<&Retry> {
+    /// Removes the request id and the sequence number, and returns them.
+    pub fn take_identity(&mut self) -> (String, Option<Sequence>) {
         match self {
-            Self::Put(PutRequest { retry, .. })
-            | Self::Delete(DeleteRequest { retry, .. })
-            | Self::Batch(BatchRequest { retry, .. })
-            | Self::Txn(TxnRequest { retry, .. })
-            | Self::Modify(ModifyRequest { retry, .. })
-            | Self::Clear(ClearRequest { retry, .. })
-            | Self::Copy(CopyRequest { retry, .. }) => retry.as_ref(),
-            Self::Execute(execute) => execute.retry.as_ref(),
-            Self::Get(_) | Self::Exists(_) => None,
+            Self::Put(PutRequest { request_id, sequence, .. })
+            | Self::Delete(DeleteRequest { request_id, sequence, .. })
+            | Self::Batch(BatchRequest { request_id, sequence, .. })
+            | Self::Txn(TxnRequest { request_id, sequence, .. })
+            | Self::Modify(ModifyRequest { request_id, sequence, .. })
+            | Self::Copy(CopyRequest { request_id, sequence, .. }) => {
+                (std::mem::take(request_id), sequence.take())
+            }
+            Self::Get(_) | Self::Exists(_) => (String::new(), None),
         }
     }
 
-    /// The field of [`Self::retry`]. None: the operation has no such field.
-    pub fn retry_mut(&mut self) -> Option<&mut Option<Retry>> {
+    /// The limit on the keys and values in the response. 0: the default.
+    pub fn max_read_bytes(&self) -> u64 {
         match self {
-            Self::Put(PutRequest { retry, .. })
-            | Self::Delete(DeleteRequest { retry, .. })
-            | Self::Batch(BatchRequest { retry, .. })
-            | Self::Txn(TxnRequest { retry, .. })
-            | Self::Modify(ModifyRequest { retry, .. })
-            | Self::Clear(ClearRequest { retry, .. })
-            | Self::Copy(CopyRequest { retry, .. }) => Some(retry),
-            Self::Execute(execute) => Some(&mut execute.retry),
-            Self::Get(_) | Self::Exists(_) => None,
+            Self::Batch(BatchRequest { max_read_bytes, .. })
+            | Self::Txn(TxnRequest { max_read_bytes, .. }) => *max_read_bytes,
+            _ => 0,
         }
     }
 
-    /// Adds this time to the age of a retried write, or of each one in a batch. The age of a first
-    /// attempt does not matter.
-    pub fn add_retry_age(&mut self, by_ms: u64) {
-        if let Some(Some(retry)) = self.retry_mut()
-            && retry.attempt > 0
-        {
-            retry.age_ms = retry.age_ms.saturating_add(by_ms);
-        }
-        if self.may_span_partitions() {
-            self.inner_mut().for_each(|kind| kind.add_retry_age(by_ms));
+    /// Whether no two operations of a batch have a common key.
+    pub fn has_distinct_keys(&self) -> bool {
+        let mut keys = HashSet::new();
+        self.inner()
+            .all(|inner| HashSet::<_>::from_iter(inner.keys()).into_iter().all(|key| keys.insert(key)))
+    }
+
+    /// Whether the response may have items.
+    pub fn returns_items(&self) -> bool {
+        match self {
+            Self::Get(_) => true,
+            Self::Modify(modify) => modify.returns_before(),
+            _ => self.inner().any(Self::returns_items),
         }
     }
 
@@ -233,9 +213,6 @@ impl OperationKind {
         match self {
             Self::Get(_) | Self::Exists(_) => false,
             Self::Batch(batch) if !batch.atomic => self.inner().any(Self::is_write),
-            Self::Execute(execute) => {
-                execute.environment.as_ref().is_none_or(|environment| environment.writes)
-            }
             _ => true,
         }
     }
@@ -257,11 +234,32 @@ impl OperationKind {
             Self::Modify(modify) => !matches!(modify.change, Some(Change::Take(_) | Change::Renew(_))),
             Self::Copy(copy) => !copy.remove_source,
             Self::Batch(_) | Self::Txn(_) => self.inner().any(Self::may_grow),
-            Self::Execute(execute) => {
-                execute.environment.as_ref().is_none_or(|environment| environment.may_grow)
-            }
-            Self::Get(_) | Self::Delete(_) | Self::Exists(_) | Self::Clear(_) => false,
+            Self::Get(_) | Self::Delete(_) | Self::Exists(_) => false,
         }
+    }
+}
+
+impl ModifyRequest {
+    /// Whether the response has the previous item.
+    pub fn returns_before(&self) -> bool {
+        self.return_before || matches!(self.change, Some(Change::Take(_)))
+    }
+}
+
+impl BatchResponse {
+    /// The failure of the last operation. A partition ends an atomic batch that it rolls back in this way.
+    pub fn last_failure(&self) -> Option<&Failure> {
+        if let Some(ResultKind::Failure(failure)) = &self.results.last()?.result {
+            Some(failure)
+        } else {
+            None
+        }
+    }
+}
+
+impl From<Is> for Condition {
+    fn from(is: Is) -> Self {
+        Self { is: Some(is) }
     }
 }
 
@@ -289,28 +287,12 @@ mod tests {
 
     #[test]
     fn a_result_of_another_type_is_an_internal_failure() {
-        let put = || PutResponse { applied: true, version: 7 };
+        let put = || PutResponse { version: 7 };
         assert_eq!(PutRequest::response(ResultKind::from(put())), Ok(put()));
         assert_eq!(GetRequest::response(put()), Err(failure::mismatched_result()));
-        assert_eq!(GetRequest::response(OperationResult::default()), Err(failure::mismatched_result()));
+        assert_eq!(GetRequest::response(PartitionResponse::default()), Err(failure::mismatched_result()));
         let full = failure::write_queue_full();
         assert_eq!(GetRequest::response(full.clone()), Err(full));
-    }
-
-    #[test]
-    fn only_retried_writes_grow_older() {
-        let put = |attempt| {
-            let retry = Some(Retry { attempt, age_ms: 100, ..Retry::default() });
-            OperationKind::from(PutRequest { retry, ..PutRequest::default() })
-        };
-        let age_of = |kind: &OperationKind| kind.retry().map(|retry| retry.age_ms);
-        let operations = vec![put(0).into(), put(1).into(), GetRequest::default().into()];
-        let mut batch = OperationKind::from(BatchRequest { operations, ..BatchRequest::default() });
-        batch.add_retry_age(50);
-        assert_eq!(batch.inner().map(age_of).collect::<Vec<_>>(), [Some(100), Some(150), None]);
-        let mut single = put(1);
-        single.add_retry_age(50);
-        assert_eq!(age_of(&single), Some(150));
     }
 
     #[test]
@@ -333,8 +315,6 @@ mod tests {
         assert!(
             permits("", &both, &batch) && !permits("a", &both, &batch) && !permits("", &both[1..], &batch)
         );
-        let clear = OperationKind::from(ClearRequest::default());
-        assert!(permits("", &both, &clear) && !permits("a", &both, &clear));
     }
 
     #[test]
@@ -342,7 +322,7 @@ mod tests {
         let get = |key: &'static str| GetRequest { key: key.into(), ..GetRequest::default() }.into();
         let compares = vec![crate::v1::Compare { key: "a".into(), that: None }];
         let inner = TxnRequest { compares, then: vec![get("b")], ..TxnRequest::default() };
-        let copy = CopyRequest { from: "d".into(), to: "e".into(), ..CopyRequest::default() };
+        let copy = CopyRequest { source: "d".into(), destination: "e".into(), ..CopyRequest::default() };
         let then = vec![inner.into(), get("c")];
         let otherwise = vec![copy.into()];
         let txn = OperationKind::from(TxnRequest { then, otherwise, ..TxnRequest::default() });

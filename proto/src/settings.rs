@@ -112,7 +112,7 @@ macro_rules! settings {
                 Restart max_pending_write_bytes: Size;
                 /// The maximum number of items on a page of a scan.
                 Restart scan_page_items: usize = "10000";
-                /// A page of a scan ends with the first item that makes it exceed this size.
+                /// The maximum size of a page of a scan, unless it has a single item. gRPC has at most 3MiB.
                 Restart scan_page_bytes: Size = "4MiB";
                 /// The maximum number of open connections of all clients. One user gets three quarters of
                 /// them for one protocol. Further connections get an error. The default is at most four

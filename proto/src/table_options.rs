@@ -1,6 +1,9 @@
 //! The options of a table. Creation, changes, restores and the operator pass them on as one message, so only
 //! this file lists them. The compiler finds an option that is missing here.
 
+use std::sync::LazyLock;
+
+use crate::internal::PartitionSettings;
 use crate::v1::history_settings::Keep;
 use crate::v1::{HistorySettings, TableEntry, TableOptions, TableSettings, Transactions};
 
@@ -66,6 +69,20 @@ impl TableOptions {
             ..had
         };
         (default_ttl_ms.unwrap_or(table.default_ttl_ms), settings)
+    }
+}
+
+impl PartitionSettings {
+    /// The settings of the table.
+    pub fn table(&self) -> &TableSettings {
+        static DEFAULT: LazyLock<TableSettings> = LazyLock::new(TableSettings::default);
+        self.table.as_ref().unwrap_or(&DEFAULT)
+    }
+}
+
+impl From<TableSettings> for PartitionSettings {
+    fn from(table: TableSettings) -> Self {
+        Self { table: Some(table), ..Self::default() }
     }
 }
 

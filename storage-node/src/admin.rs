@@ -119,24 +119,24 @@ impl ClusterAdmin {
 macro_rules! dispatch {
     (called_node $own:tt $($group:ident { $($method:ident($request:ident) -> $response:ident: $rule:expr;)* })*) => {
         dispatch! {
-            $($($group.$method($request))*)*
+            $($($group.$method(v1::$request))*)*
             // The called node needs the metadata leader for a part of these.
-            cluster.status(StatusRequest)
-            cluster.list_events(ListEventsRequest)
-            tables.create_table(CreateTableRequest)
-            tables.describe_table(DescribeTableRequest)
-            cluster.record_events(RecordEvents)
+            cluster.status(v1::StatusRequest)
+            cluster.list_events(v1::ListEventsRequest)
+            tables.create_table(v1::CreateTableRequest)
+            tables.describe_table(v1::DescribeTableRequest)
+            cluster.record_events(proto::internal::RecordEvents)
         }
     };
-    ($($group:ident.$method:ident($request:ident))*) => {
-        $(impl LeaderCall for v1::$request {})*
+    ($($group:ident.$method:ident($request:ty))*) => {
+        $(impl LeaderCall for $request {})*
 
         impl Dispatch for ClusterAdmin {
             fn dispatch(&self, name: &str, request: Bytes) -> Option<RunningCall<'_>> {
                 match name {
-                    $(v1::$request::NAME => {
-                        type Response = <v1::$request as AdminCall>::Response;
-                        Some(handle::<v1::$request, Response, _>(request, |call| self.$group.$method(call)))
+                    $(<$request>::NAME => {
+                        type Response = <$request as AdminCall>::Response;
+                        Some(handle::<$request, Response, _>(request, |call| self.$group.$method(call)))
                     })*
                     _ => None,
                 }

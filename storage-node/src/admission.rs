@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::{Table, TableId, TableName};
+use proto::failure;
+use proto::internal::PartitionRequest;
 use proto::v1::Failure;
-use proto::{OperationKind, failure};
 use state_machine::partition::value_constraint::Schemas;
 
 pub use self::demand::Demand;
@@ -123,10 +124,10 @@ impl Admission {
         &'a self,
         protocol: Protocol,
         caller: &'a Caller,
-        kind: &OperationKind,
+        request: &PartitionRequest,
     ) -> Result<AuthorizedRequest<'a>, Failure> {
         self.access
-            .check_operation(protocol, caller, kind)
+            .check_operation(protocol, caller, request)
             .map(|()| AuthorizedRequest { admission: self, caller })
     }
 

@@ -43,5 +43,5 @@ pub use limits::Limits;
 pub use map_refresh::MapRefresh;
 pub use operations::Router;
 pub use pages::PagedRead;
-pub use retry::for_request_id;
+pub use retry::check_request_id;
 pub use table_lookup::AdmittedRead;

@@ -19,7 +19,7 @@ pub mod remote;
 pub mod shared;
 pub mod table;
 
-pub use table::Watch;
+pub use table::{PROGRESS_INTERVALS_MS, Watch};
 
 /// What a watch reads from the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

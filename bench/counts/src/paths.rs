@@ -12,12 +12,12 @@ use openraft::entry::RaftEntry as _;
 use openraft::raft::AppendEntriesRequest;
 use placement::{Bucket, BucketCount, BucketRange, PartitionId, Revision, TableId, TableName};
 use prost::Message as _;
-use proto::v1::message::Body;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{
-    Addresses, ContentKind, CreateTable, Frame, IndexSettings, InitCluster, Message, MetaCommand, NodeEntry,
-    NodeList, PutRequest, ScanPageRequest, meta_command,
+use proto::internal::message::Body;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{
+    CreateTable, Frame, InitCluster, Message, MetaCommand, NodeList, ScanPageRequest, meta_command,
 };
+use proto::v1::{Addresses, ContentKind, IndexSettings, NodeEntry, PutRequest};
 use server::resp::parse::Parser;
 use state_machine::engine::{Change, StateEngine};
 use state_machine::index::Definition;
@@ -163,7 +163,7 @@ fn puts(number: usize) -> Vec<WriteRequest> {
     let put = |at: usize| {
         let value = Bytes::from_static(&[b'x'; 100]);
         let put = PutRequest { key: key(number * BATCH_SIZE + at), value, ..PutRequest::default() };
-        WriteRequest::Operation { operation: put.into(), user: 0, no_space: None }
+        WriteRequest::Operation { request: put.into(), user: 0, no_space: None }
     };
     (0..BATCH_SIZE).map(put).collect()
 }

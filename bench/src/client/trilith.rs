@@ -52,8 +52,7 @@ impl Calls {
     }
 
     async fn put(&mut self, key: Key, value: &Bytes) -> anyhow::Result<()> {
-        let response = self.node.put(put_request(self.table, key, value)).await?.into_inner();
-        ensure!(response.applied, "a put was not applied");
+        self.node.put(put_request(self.table, key, value)).await?;
         Ok(())
     }
 
@@ -118,10 +117,10 @@ impl Stream {
         for (operation, result) in operations.iter().zip(results) {
             let succeeded = match operation {
                 Operation::Get { .. } => GetRequest::response(result).map(|get| get.item.is_some()),
-                _ => PutRequest::response(result).map(|put| put.applied),
+                _ => PutRequest::response(result).map(|_| true),
             };
             let succeeded = succeeded.map_err(|failure| anyhow!(failure.message))?;
-            ensure!(succeeded, "a key is missing, or a put was not applied");
+            ensure!(succeeded, "a key is missing");
         }
         Ok(())
     }

@@ -395,7 +395,11 @@ pub(super) async fn wait_for_end(
     let mut last = JobStatus::default();
     let ended = wait_unless_interrupted(global, async {
         loop {
-            match admin.get_job(GetJobRequest { id: id.to_owned() }).await {
+            match admin
+                .get_job(GetJobRequest { id: id.to_owned() })
+                .await
+                .map(|job| job.status.unwrap_or_default())
+            {
                 Ok(response) => last = response,
                 // The job continues, and the cluster may respond to the next poll.
                 Err(error) if error.is_unreachable() => last.problem = error.to_string(),
@@ -488,7 +492,8 @@ async fn verify(admin: &Admin, source: BackupSource, out: &mut Output) -> anyhow
 
 async fn test(global: &Global, source: BackupSource, out: &mut Output) -> anyhow::Result<Exit> {
     let admin = connect(global).await?;
-    let test = admin.test_backup(TestBackupRequest { source: Some(source.clone()) }).await?;
+    let test =
+        admin.test_backup(TestBackupRequest { source: Some(source.clone()) }).await?.job.unwrap_or_default();
     note_cluster(Some(&source), test.source.as_ref());
     let backup = test.source.unwrap_or_default().backup;
     let Some(ended) = wait_for_job(global, &admin, &test.id).await? else {

@@ -152,16 +152,22 @@ async fn run_atomically(
     lines: Vec<(u64, Operation)>,
     out: &mut Output,
 ) -> anyhow::Result<Exit> {
-    let outcome = table.batch_atomic(lines.iter().map(|(_, operation)| operation.clone()).collect()).await?;
-    let mut results = lines.iter().zip(outcome.results);
-    if !outcome.applied {
-        let ((number, _), result) = results.next_back().context("nothing was changed")?;
-        result.with_context(|| format!("nothing was changed, because line {number} failed"))?;
-        note(format_args!("nothing was changed, because the condition of line {number} is not met"));
-        return Ok(Exit::NotMet);
-    }
-    for ((number, operation), result) in results {
-        show(*number, operation.key(), &result?, out)?;
+    let results =
+        match table.batch_atomic(lines.iter().map(|(_, operation)| operation.clone()).collect()).await {
+            Err(Error::RolledBack { operation, cause, .. }) => {
+                let index =
+                    operation.trim_matches(|letter: char| !letter.is_ascii_digit()).parse::<usize>().ok();
+                let (number, _) = index.and_then(|index| lines.get(index)).context("nothing was changed")?;
+                if !matches!(*cause, Error::ConditionNotMet { .. }) {
+                    return Err(*cause).context(format!("nothing was changed, because line {number} failed"));
+                }
+                note(format_args!("nothing was changed, because the condition of line {number} is not met"));
+                return Ok(Exit::NotMet);
+            }
+            results => results?,
+        };
+    for ((number, operation), result) in lines.iter().zip(results) {
+        show(*number, operation.key(), &result, out)?;
     }
     note(format_args!("{} done", lines.len()));
     Ok(Exit::Done)
@@ -179,9 +185,9 @@ async fn run_chunk(
         |operation: &Operation| matches!(operation, Operation::Delete { condition: Some(_), .. });
     let keys: Vec<_> =
         operations.iter().map(|operation| (operation.key().clone(), is_conditional(operation))).collect();
-    let outcome = table.batch(operations).await;
+    let results = table.batch(operations).await;
     let mut shown = Ok(());
-    for ((number, (key, is_conditional)), result) in numbers.into_iter().zip(keys).zip(outcome.results) {
+    for ((number, (key, is_conditional)), result) in numbers.into_iter().zip(keys).zip(results) {
         let is_met = match &result {
             Ok(OperationResult::Put(put)) => put.applied,
             Ok(OperationResult::Delete(deleted)) => deleted.deleted || !is_conditional,
@@ -215,10 +221,10 @@ fn line_json<'a>(line: u64, key: &'a [u8], answer: &'a OperationResult) -> LineJ
         OperationResult::Get(item) => {
             ResultJson::Get { item: item.as_ref().map(|item| json::item(item, true)) }
         }
-        OperationResult::Put(put) => ResultJson::Put { applied: put.applied, version: put.version },
-        OperationResult::Add(change) | OperationResult::Patch(change) => {
-            ResultJson::Put { applied: change.applied, version: change.version }
+        OperationResult::Put(put) | OperationResult::Patch(put) => {
+            ResultJson::Put { applied: put.applied, version: put.version }
         }
+        OperationResult::Add(add) => ResultJson::Put { applied: add.applied, version: add.version },
         OperationResult::Delete(deleted) => ResultJson::Delete { deleted: deleted.deleted },
         OperationResult::Exists(exists) => ResultJson::Exists { exists: *exists },
     };

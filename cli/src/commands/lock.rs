@@ -12,6 +12,7 @@
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
+use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ use super::bytes;
 use crate::arguments::Global;
 use crate::duration::parse_duration;
 use crate::exit::{Exit, UsageError};
-use crate::output::note;
+use crate::output::{note, note_waiting};
 
 mod process_tree;
 mod signals;
@@ -44,6 +45,8 @@ const NOT_FOUND: Exit = Exit::Other(127);
 const SIGNAL_STATUS: i32 = 128;
 /// The delay between two attempts to connect.
 const CONNECT_DELAY: Duration = Duration::from_millis(250);
+/// A longer wait for the lock is announced.
+const SILENT_WAIT: Duration = Duration::from_millis(500);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -96,8 +99,17 @@ impl Lock {
         let started = Instant::now();
         let table = open_table(global, wait).await?;
         let wait = wait.saturating_sub(started.elapsed());
-        let Some(lock) = table.try_lock_for(key.clone(), options, wait).await? else {
-            let holder = table.get(key).await.ok().flatten().filter(|item| !item.value.is_empty());
+        let mut acquiring = pin!(table.try_lock_for(key.clone(), options, wait));
+        let acquired = match tokio::time::timeout(SILENT_WAIT, &mut acquiring).await {
+            Ok(acquired) => acquired,
+            Err(_) => {
+                note_waiting("waiting for the lock");
+                acquiring.await
+            }
+        };
+        let Some(lock) = acquired? else {
+            let is_named = |value: &[u8]| !value.is_empty() && value != LockOptions::default().value;
+            let holder = table.get(key).await.ok().flatten().filter(|item| is_named(&item.value));
             let by = holder.map(|item| format!(" by {}", String::from_utf8_lossy(&item.value)));
             note(format_args!("the lock is held{}", by.unwrap_or_default()));
             return Ok(Exit::Other(self.conflict_exit_code));

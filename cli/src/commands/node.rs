@@ -6,8 +6,8 @@ use anyhow::bail;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use proto::v1::{
-    CanRestartRequest, CompactNodeRequest, DrainNodeRequest, ListNodesRequest, ListPartitionsRequest,
-    MapResponse, NodeEntry, NodeResponse, NodeState, NodeStatus, PartitionEntry, RemoveNodeRequest,
+    CanRestartRequest, CompactNodeRequest, DrainNodeRequest, DrainStatus, ListNodesRequest,
+    ListPartitionsRequest, MapResponse, NodeEntry, NodeState, NodeStatus, PartitionEntry, RemoveNodeRequest,
     TableEntry, UndrainNodeRequest,
 };
 use serde_json::json;
@@ -98,7 +98,8 @@ impl NodeCommand {
                         "{id} cannot be drained: {why}; add a node first, or use --force to move only the leaders"
                     );
                 }
-                let mut answer = admin.drain_node(DrainNodeRequest { node: id.clone() }).await?;
+                let mut answer =
+                    admin.drain_node(DrainNodeRequest { node: id.clone() }).await?.status.unwrap_or_default();
                 if wait {
                     let Some(drained) = global.wait(await_drained(&admin, answer)).await? else {
                         let timeout = show_duration(global.timeout.unwrap_or_default());
@@ -111,10 +112,16 @@ impl NodeCommand {
                 show_node(&answer, out)?;
             }
             Self::Undrain(NodeArgument { id }) => {
-                show_node(&admin.undrain_node(UndrainNodeRequest { node: id }).await?, out)?;
+                show_node(
+                    &admin.undrain_node(UndrainNodeRequest { node: id }).await?.status.unwrap_or_default(),
+                    out,
+                )?;
             }
             Self::Remove(NodeArgument { id }) => {
-                show_node(&admin.remove_node(RemoveNodeRequest { node: id }).await?, out)?;
+                show_node(
+                    &admin.remove_node(RemoveNodeRequest { node: id }).await?.status.unwrap_or_default(),
+                    out,
+                )?;
             }
             Self::CanRestart(NodeArgument { id }) => {
                 let answer = admin.can_restart(CanRestartRequest { node: id }).await?;
@@ -161,7 +168,7 @@ impl Compact {
 
 /// Polls a node until it is drained. The drain request is not repeated, so that another user can
 /// cancel the drain.
-async fn await_drained(admin: &Admin, first: NodeResponse) -> anyhow::Result<NodeResponse> {
+async fn await_drained(admin: &Admin, first: DrainStatus) -> anyhow::Result<DrainStatus> {
     let mut answer = first;
     let mut reported = None;
     let mut since = Instant::now();
@@ -190,18 +197,18 @@ async fn await_drained(admin: &Admin, first: NodeResponse) -> anyhow::Result<Nod
 }
 
 /// Counts the replicas and leaders that are left on a node.
-async fn drain_progress(admin: &Admin, node: &NodeEntry) -> anyhow::Result<NodeResponse> {
+async fn drain_progress(admin: &Admin, node: &NodeEntry) -> anyhow::Result<DrainStatus> {
     let nodes = admin.list_nodes(ListNodesRequest {}).await?.nodes;
     let is_same = |status: &NodeStatus| status.entry.as_ref().is_some_and(|entry| entry.node == node.node);
     let Some(status) = nodes.into_iter().find(is_same) else {
         // The node has been removed, which is possible only after it was drained.
         let entry = NodeEntry { state: NodeState::Removed.into(), ..node.clone() };
-        return Ok(NodeResponse { node: Some(entry), ..NodeResponse::default() });
+        return Ok(DrainStatus { node: Some(entry), ..DrainStatus::default() });
     };
     let partitions = admin.list_partitions(ListPartitionsRequest::default()).await?.partitions;
     let entries: Vec<_> = partitions.into_iter().filter_map(|partition| partition.entry).collect();
     let holds = |entry: &&PartitionEntry| entry.replicas.iter().any(|replica| replica.node == node.node);
-    Ok(NodeResponse {
+    Ok(DrainStatus {
         replicas_left: entries.iter().filter(holds).count() as u64 + u64::from(status.has_meta_replica),
         leaders_left: entries.iter().filter(|entry| entry.leader == node.node).count() as u64,
         node: status.entry,
@@ -242,7 +249,7 @@ fn table_without_room(map: &MapResponse, node: &NodeEntry, others: usize) -> Opt
     Some(format!("table {name} has {replicas}, but only {others} can hold them"))
 }
 
-fn left_on_node(answer: &NodeResponse) -> String {
+fn left_on_node(answer: &DrainStatus) -> String {
     format!(
         "{} and {} left",
         counted(answer.replicas_left, "replica"),
@@ -250,7 +257,7 @@ fn left_on_node(answer: &NodeResponse) -> String {
     )
 }
 
-fn show_node(answer: &NodeResponse, out: &mut Output) -> std::io::Result<()> {
+fn show_node(answer: &DrainStatus, out: &mut Output) -> std::io::Result<()> {
     let entry = answer.node.clone().unwrap_or_default();
     let name = &entry.name;
     let state = state_name(&entry);

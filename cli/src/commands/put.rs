@@ -53,7 +53,7 @@ pub struct ConditionFlags {
     /// Write only if the key exists.
     #[arg(long = "if-exists")]
     exists: bool,
-    /// Write only if the key has this version.
+    /// Write only if the key has this version; 0: if it does not exist.
     #[arg(long = "if-version", value_name = "N")]
     version: Option<u64>,
 }

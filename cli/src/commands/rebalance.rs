@@ -150,7 +150,7 @@ fn results(ids: &[u64], stages: &HashMap<u64, MoveStage>, listed: &[MoveStatus])
 
 fn progress(status: &MoveStatus, stages: &HashMap<u64, MoveStage>, total: usize) -> String {
     let ended = stages.values().filter(|stage| has_ended(**stage)).count();
-    let stage = status.stage().as_str_name().to_ascii_lowercase().replace('_', " ");
+    let stage = status.stage().name().replace('_', " ");
     let detail = match &status.snapshot_transfer {
         Some(copy) => {
             let sent = show_bytes(copy.sent_bytes);

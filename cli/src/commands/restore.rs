@@ -70,7 +70,7 @@ impl Restore {
             start,
             to: self.to.unwrap_or_default(),
         };
-        let mut table = admin.restore_table(request.clone()).await?;
+        let mut table = admin.restore_table(request.clone()).await?.restore.unwrap_or_default();
         note_cluster(request.source.as_ref(), table.source.as_ref());
         if !self.no_wait {
             let Some(restored) = wait_for_table(global, &admin, &name, table.started_ms).await? else {
@@ -97,7 +97,7 @@ pub async fn restore_cluster(
 ) -> anyhow::Result<Exit> {
     let admin = connect(global).await?;
     let request = RestoreClusterRequest { source: Some(source.into()), to };
-    let job = admin.restore_cluster(request.clone()).await?;
+    let job = admin.restore_cluster(request.clone()).await?.job.unwrap_or_default();
     note_cluster(request.source.as_ref(), job.source.as_ref());
     let ended = match wait_for_end(global, &admin, &job.id).await {
         Err(error) if matches!(error.downcast_ref(), Some(Error::PermissionDenied(_))) => {

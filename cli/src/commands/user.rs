@@ -236,7 +236,7 @@ fn parse_grant(text: &str) -> Result<Grant, String> {
         return Err(format!("the table is missing; {ALL_TABLES} means all tables"));
     }
     let right = |name: &str| {
-        let right = Right::from_str_name(&name.to_ascii_uppercase());
+        let right = Right::from_name(name);
         right.map(i32::from).ok_or_else(|| format!("{name:?} is no right: use read, write, alter or admin"))
     };
     let rights = rights.split(',').map(right).collect::<Result<_, _>>()?;
@@ -248,7 +248,7 @@ fn parse_grant(text: &str) -> Result<Grant, String> {
 fn grant_text(grant: &Grant) -> String {
     let table = if grant.table.is_empty() { ALL_TABLES } else { &grant.table };
     let separator = if grant.prefix.is_empty() { "" } else { ":" };
-    let rights: Vec<_> = grant.rights().map(|right| right.as_str_name().to_ascii_lowercase()).collect();
+    let rights: Vec<_> = grant.rights().map(|right| right.name()).collect();
     format!("{table}{separator}{}={}", String::from_utf8_lossy(&grant.prefix), rights.join(","))
 }
 

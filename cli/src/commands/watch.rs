@@ -16,7 +16,7 @@ use crate::arguments::Global;
 use crate::exit::{Exit, UsageError};
 use crate::interrupt::Interrupt;
 use crate::json::{self, ItemJson};
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_waiting};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -101,6 +101,7 @@ impl Watch {
         watch.begin().await?;
         hint_at_pattern(&prefix);
         let mut interrupt = Interrupt::listen()?;
+        note_waiting("watching for changes; Ctrl-C stops");
         let watching = async {
             while left > 0 {
                 let changes = tokio::select! {
@@ -199,5 +200,5 @@ fn event_json<'a>(event: &'a Event, values: bool, token: Option<&Bytes>) -> Even
 }
 
 fn name(event: &Event) -> String {
-    event.kind().as_str_name().to_ascii_lowercase()
+    event.kind().name()
 }

@@ -180,6 +180,7 @@ func (d *driver) call(ctx context.Context, r *request) (any, error) {
 	case "create_table":
 		options := trilith.TableOptions{
 			Partitions: r.Partitions, DefaultTTL: duration(r.DefaultTTLMs), JSONOnly: r.JSONOnly,
+			IfAbsent: r.IfAbsent,
 		}
 		_, err := d.client.CreateTable(ctx, r.Table, options)
 		return nil, err

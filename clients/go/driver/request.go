@@ -57,6 +57,7 @@ type request struct {
 	Partitions   uint32
 	DefaultTTLMs *int64 `json:"default_ttl_ms"`
 	JSONOnly     bool   `json:"json_only"`
+	IfAbsent     bool   `json:"if_absent"`
 	Path, Type   string
 	Unique       bool
 
@@ -170,18 +171,18 @@ func operationsOf(operations []operation) []trilith.Operation {
 }
 
 func (r *request) batch(ctx context.Context, table *trilith.Table) (any, error) {
-	applied, operations := true, operationsOf(r.Operations)
+	operations := operationsOf(r.Operations)
 	var results []trilith.Result
 	if r.Atomic {
 		var err error
-		if applied, results, err = table.BatchAtomic(ctx, operations...); err != nil {
+		if results, err = table.BatchAtomic(ctx, operations...); err != nil {
 			return nil, err
 		}
 	} else {
 		// The results have the errors.
 		results, _ = table.Batch(ctx, operations...)
 	}
-	return object{"applied": applied, "results": resultsOf(r.Operations, results)}, nil
+	return object{"results": resultsOf(r.Operations, results)}, nil
 }
 
 func (r *request) txn() trilith.Txn {
@@ -244,9 +245,9 @@ func (r *request) lock(ctx context.Context, table *trilith.Table) (any, error) {
 	case r.Op == "campaign":
 		lock, err = table.Election(key).TryCampaign(ctx, r.Value, wait, options...)
 	case r.WaitMs == nil:
-		lock, err = table.Lock(ctx, key, append(options, trilith.Value(r.Value))...)
+		lock, err = table.Lock(ctx, key, with(options, r.Value != nil, trilith.Value(r.Value))...)
 	default:
-		lock, err = table.TryLock(ctx, key, wait, append(options, trilith.Value(r.Value))...)
+		lock, err = table.TryLock(ctx, key, wait, with(options, r.Value != nil, trilith.Value(r.Value))...)
 	}
 	if lock == nil {
 		return nil, err

@@ -175,11 +175,10 @@ final class Driver {
                     it -> it.patch(key, patch(call), conditions(call))));
             case "batch" -> {
                 List<Operation> operations = operations(call, "operations");
-                BatchResult batch = isSet(call, "atomic")
+                List<OperationResult> batch = isSet(call, "atomic")
                         ? api.write(it -> it.batchAtomic(operations), it -> it.batchAtomic(operations))
                         : api.write(it -> it.batch(operations), it -> it.batch(operations));
-                JsonElement results = results(call.get("operations"), batch.results());
-                yield object("applied", batch.applied(), "results", results);
+                yield object("results", results(call.get("operations"), batch));
             }
             case "txn" -> {
                 Txn txn = txn(call, handle -> handles.get(handle).lock);

@@ -212,6 +212,9 @@ final class DriverArguments {
         if (isSet(call, "json_only")) {
             options.jsonOnly();
         }
+        if (isSet(call, "if_absent")) {
+            options.ifAbsent();
+        }
         return options;
     }
 

@@ -1,10 +1,10 @@
-import dev.trilith.BatchResult;
 import dev.trilith.Changes;
 import dev.trilith.Condition;
 import dev.trilith.Election;
 import dev.trilith.Item;
 import dev.trilith.Lock;
 import dev.trilith.Operation;
+import dev.trilith.OperationResult;
 import dev.trilith.PutOption;
 import dev.trilith.Reply;
 import dev.trilith.ScanOptions;
@@ -49,9 +49,9 @@ public class Tour {
         assert visits > 0;
 
         // [batch]
-        BatchResult batch = db.batch(List.of(
+        List<OperationResult> results = db.batch(List.of(
                 Operation.put("tour/a", "1"), Operation.put("tour/b", "2"), Operation.get("tour/a")));
-        assert batch.results().get(2).item().isPresent();
+        assert results.get(2).item().isPresent();
 
         // [txn]
         db.put("tour/{bank}/a", "100");

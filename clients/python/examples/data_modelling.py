@@ -59,7 +59,7 @@ changes = [
     trilith.PutJson("user/{ann}/profile", {"name": "Ann", "plan": "pro"}),
     trilith.PutJson("user/{ann}/cart", {"articles": []}),
 ]
-assert db.batch(changes, atomic=True).applied
+db.batch(changes, atomic=True)
 
 # The keys of two users cannot.
 with contextlib.suppress(trilith.CrossSlot):

@@ -33,7 +33,7 @@ assert visits > 0
 
 # [batch]
 operations = [trilith.Put("tour/a", "1"), trilith.Put("tour/b", "2"), trilith.Get("tour/a")]
-_, _, item = client.batch(operations).results
+_, _, item = client.batch(operations)
 assert item.value == b"1"
 
 # [txn]

@@ -45,7 +45,7 @@ async fn main() -> trilith_client::Result<()> {
         Operation::put("tour/b", "2", PutOptions::default()),
         Operation::get("tour/a"),
     ];
-    for result in table.batch(operations).await.results {
+    for result in table.batch(operations).await {
         result?;
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::failure;
 use proto::v1::error_detail::Detail;
-use proto::v1::{Reason, Retry};
+use proto::v1::{Reason, Sequence};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -67,7 +67,7 @@ pub(crate) struct Attempts {
 pub(crate) struct Attempt {
     pub(crate) address: Address,
     pub(crate) channel: Connection,
-    pub(crate) retry: Option<Retry>,
+    pub(crate) sequence: Option<Sequence>,
     pub(crate) timeout: Duration,
 }
 
@@ -123,8 +123,8 @@ impl Attempts {
             _ => self.attempt_timeout(),
         };
         let age = self.started.elapsed();
-        let retry = self.ticket.as_ref().map(|ticket| ticket.retry(self.history.ambiguous, age));
-        Ok(Attempt { address, channel, retry, timeout })
+        let sequence = self.ticket.as_ref().map(|ticket| ticket.sequence(self.history.ambiguous, age));
+        Ok(Attempt { address, channel, sequence, timeout })
     }
 
     /// Handles a failed attempt. Returns when it is time for the next one, or the error if there

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use proto::MAX_READ_BYTES;
 use proto::failure::mismatched_result;
 use proto::v1::{self, BatchRequest, Limit};
 
@@ -27,15 +28,6 @@ const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// The number of requests of one batch that are in flight at the same time.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
-/// The result of a batch.
-#[derive(Debug, Clone, PartialEq)]
-pub struct BatchOutcome {
-    /// One result for each operation, in their order.
-    pub results: Vec<Result<OperationResult, Error>>,
-    /// False if an operation is invalid, or if an atomic batch was rolled back. Nothing was written then.
-    pub applied: bool,
-}
-
 /// One request of a batch: operations for one partition, with their indexes in the batch.
 #[derive(Debug, Default)]
 struct RequestPart {
@@ -50,10 +42,10 @@ pub(crate) async fn independent(
     table: &Arc<str>,
     operations: Vec<Operation>,
     deadline: Duration,
-) -> BatchOutcome {
+) -> Vec<Result<OperationResult, Error>> {
     let total = operations.len();
     if let Err(error) = operations.iter().try_for_each(Operation::check) {
-        return BatchOutcome { results: vec![Err(error); total], applied: false };
+        return vec![Err(error); total];
     }
     let map = client.shared().map();
     // Requests for one partition run in sequence, so that operations on one key keep their order.
@@ -77,8 +69,7 @@ pub(crate) async fn independent(
         }
     }
     let missing = || Err(Error::from_failure(&mismatched_result()));
-    let results = results.into_iter().map(|result| result.unwrap_or_else(missing)).collect();
-    BatchOutcome { results, applied: true }
+    results.into_iter().map(|result| result.unwrap_or_else(missing)).collect()
 }
 
 /// Runs an atomic batch. See [`crate::Table::batch_atomic`].
@@ -87,7 +78,7 @@ pub(crate) async fn atomic(
     table: &Arc<str>,
     operations: Vec<Operation>,
     deadline: Duration,
-) -> Result<BatchOutcome, Error> {
+) -> Result<Vec<OperationResult>, Error> {
     operations.iter().try_for_each(Operation::check)?;
     if operations.iter().any(Operation::is_transaction) {
         let why = "an atomic batch cannot contain an add with a TTL: use a transaction";
@@ -96,7 +87,7 @@ pub(crate) async fn atomic(
     let attempts = Attempts::new(client, target(table, &operations), effect(&operations), deadline);
     let answer = unary(attempts, |attempt| {
         let operations = operations.iter().map(|operation| operation.to_wire("", None)).collect();
-        let message = request(table, operations, true, attempt.retry.clone());
+        let message = request(table, operations, true, attempt.sequence.clone());
         async move { kv_client(attempt.channel.clone()).batch(attempt.request(message)).await }
     })
     .await?;
@@ -104,7 +95,7 @@ pub(crate) async fn atomic(
         .iter()
         .zip(answer.results)
         .map(|(operation, result)| operation.result(result).map_err(|failure| Error::from_failure(&failure)));
-    Ok(BatchOutcome { results: results.collect(), applied: answer.applied })
+    results.collect()
 }
 
 /// Runs one request until each operation has a result. Values that did not fit into a response are
@@ -167,7 +158,7 @@ async fn run_request(
             Err(error) => return progress.finish_with(&error),
         };
         let send = |attempt: crate::attempts::Attempt| {
-            let message = request(table, progress.to_wire(), false, attempt.retry.clone());
+            let message = request(table, progress.to_wire(), false, attempt.sequence.clone());
             async move { kv_client(attempt.channel.clone()).batch(attempt.request(message)).await }
         };
         let failure = match attempt_once(attempt, &send).await {
@@ -209,9 +200,16 @@ fn request(
     table: &str,
     operations: Vec<v1::Operation>,
     atomic: bool,
-    retry: Option<v1::Retry>,
+    sequence: Option<v1::Sequence>,
 ) -> BatchRequest {
-    BatchRequest { table: table.to_owned(), operations, atomic, retry }
+    BatchRequest {
+        table: table.to_owned(),
+        operations,
+        atomic,
+        max_read_bytes: MAX_READ_BYTES,
+        sequence,
+        request_id: String::new(),
+    }
 }
 
 /// Splits a list into requests, grouped by partition. Without a partition map everything is one

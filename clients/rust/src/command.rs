@@ -25,8 +25,13 @@ pub(crate) async fn run(
         None => Target::Any,
     };
     let response = unary(Attempts::new(client, target, Effect::Sequenced, deadline), |attempt| {
-        let retry = attempt.retry.clone();
-        let message = CommandRequest { table: table.to_string(), arguments: arguments.clone(), retry };
+        let sequence = attempt.sequence.clone();
+        let message = CommandRequest {
+            table: table.to_string(),
+            arguments: arguments.clone(),
+            sequence,
+            ..CommandRequest::default()
+        };
         async move { kv_client(attempt.channel.clone()).command(attempt.request(message)).await }
     })
     .await?;

@@ -122,6 +122,7 @@ impl Observation {
                 // Each interest gets the clears of all slots.
                 Kind::Clear if !(event.first_slot..=event.last_slot).contains(&self.slot) => continue,
                 Kind::Delete | Kind::Expire | Kind::Clear => None,
+                Kind::Unspecified => continue,
             };
             self.report();
         }

@@ -120,7 +120,10 @@ pub enum Error {
     },
     /// The condition of an operation does not hold. This is only the cause of [`Error::RolledBack`].
     #[error("the condition does not hold")]
-    ConditionNotMet,
+    ConditionNotMet {
+        /// The version of the key. 0: it does not exist.
+        current_version: u64,
+    },
     /// The cluster's state does not allow the operation.
     #[error("{0}")]
     FailedPrecondition(Cause),
@@ -216,7 +219,7 @@ impl Error {
             Self::UniqueViolation { .. } => Some(Reason::UniqueViolation),
             Self::WrongCluster(_) => Some(Reason::WrongCluster),
             Self::WrongType(_) => Some(Reason::WrongType),
-            Self::ConditionNotMet => Some(Reason::ConditionNotMet),
+            Self::ConditionNotMet { .. } => Some(Reason::ConditionNotMet),
             Self::OutcomeUnknown(_) => Some(Reason::OutcomeUnknown),
             Self::SequenceReused(_) => Some(Reason::SequenceReused),
         }
@@ -291,7 +294,9 @@ impl Error {
                 Self::WrongCluster(cause.message)
             }
             (ClientError::CrossSlot, _) => Self::CrossSlot,
-            (ClientError::ConditionNotMet, _) => Self::ConditionNotMet,
+            (ClientError::ConditionNotMet, _) => {
+                Self::ConditionNotMet { current_version: failure.current_version().unwrap_or(0) }
+            }
             (ClientError::OutcomeUnknown, _) => Self::OutcomeUnknown(cause.message),
             (ClientError::SnapshotExpired, _) => Self::SnapshotExpired(cause.message),
             (ClientError::WrongType, _) => Self::WrongType(cause.message),

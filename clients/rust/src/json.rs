@@ -1,12 +1,13 @@
 //! JSON values, converted with serde.
 
 use bytes::Bytes;
-use proto::v1::{ContentKind, Item, PutResponse};
+use proto::v1::{ContentKind, Item};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 use crate::operation::{Operation, PutOptions};
+use crate::outcome::WriteOutcome;
 use crate::table::Table;
 
 /// Decodes the value of an [`Item`].
@@ -29,7 +30,7 @@ impl Table {
         key: impl Into<Bytes>,
         value: &T,
         options: PutOptions,
-    ) -> Result<PutResponse, Error> {
+    ) -> Result<WriteOutcome, Error> {
         let value = encode(value)?;
         self.put(key, value, PutOptions { content: ContentKind::Json, ..options }).await
     }

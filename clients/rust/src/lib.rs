@@ -68,6 +68,7 @@ mod lock;
 mod map_watcher;
 mod operation;
 mod options;
+mod outcome;
 mod pages;
 mod pipeline;
 mod probe;
@@ -85,7 +86,6 @@ mod txn;
 mod watch;
 
 pub use admin::Admin;
-pub use batch::BatchOutcome;
 pub use client::Client;
 pub use election::{Election, Leader};
 pub use error::{Cause, ConnectErrorKind, Error};
@@ -93,15 +93,13 @@ pub use json::ItemExt;
 pub use lock::{Lock, LockOptions};
 pub use operation::{AddOptions, Condition, GetOptions, Operation, OperationResult, Patch, PutOptions};
 pub use options::{Connect, Credentials, Options, Tls};
+pub use outcome::{AddOutcome, DeleteOutcome, WriteOutcome};
 pub use pages::Page;
 pub use pipeline::{Pending, Pipeline};
 pub use proto::Reply;
 /// The protocol messages that [`Admin`] takes and returns.
 pub use proto::v1 as wire;
-pub use proto::v1::{
-    ContentKind, DeleteResponse, Event, IndexType, Item, Limit, ModifyResponse, PutResponse, Reason,
-    event::Kind as EventKind,
-};
+pub use proto::v1::{ContentKind, Event, IndexType, Item, Limit, Reason, event::Kind as EventKind};
 pub use query::{Query, QueryFilter, QueryOptions};
 pub use scan::{Scan, ScanOptions};
 pub use schema::{IndexOptions, TableOptions};

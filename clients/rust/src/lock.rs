@@ -36,7 +36,7 @@ pub struct LockOptions {
     /// How long the lock outlasts its last renewal: 10 s by default, and at least 1 s. After a crash of the
     /// holder, others wait this long.
     pub ttl: Duration,
-    /// The value of the key, such as the name of the holder. Empty by default.
+    /// The value of the key, such as the name of the holder. By default `{}`, which tables for JSON accept too.
     pub value: Bytes,
 }
 
@@ -88,7 +88,7 @@ impl LockOptions {
 
 impl Default for LockOptions {
     fn default() -> Self {
-        Self { ttl: Duration::from_secs(10), value: Bytes::new() }
+        Self { ttl: Duration::from_secs(10), value: Bytes::from_static(b"{}") }
     }
 }
 
@@ -210,7 +210,7 @@ impl LockState {
         let change = Change::Renew(Renew { lifetime, keep_version: true, ..Renew::default() });
         let table = self.table.clone().with_deadline(self.interval());
         let sent_at = Instant::now();
-        let response = table.modify(self.key.clone(), change, Some(Condition::Version(self.token))).await?;
+        let response = table.change(self.key.clone(), change, Some(Condition::Version(self.token))).await?;
         Ok(response.applied.then_some(sent_at))
     }
 

@@ -8,9 +8,10 @@ use proto::failure::mismatched_result;
 use proto::v1::compare::That;
 use proto::v1::condition::Is;
 use proto::v1::modify_request::Change;
-use proto::v1::{self, ContentKind, DeleteResponse, Item, ModifyResponse, PutResponse, Retry};
+use proto::v1::{self, ContentKind, Item};
 
 use crate::error::Error;
+use crate::outcome::{AddOutcome, DeleteOutcome, Outcome as _, WriteOutcome};
 
 /// The condition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub enum Condition {
     Absent,
     /// The key must exist.
     Exists,
-    /// The key's version must be this one.
+    /// The key's version must be this one. 0: the key must not exist.
     Version(u64),
 }
 
@@ -48,7 +49,7 @@ pub enum Patch {
 pub struct PutOptions {
     /// The TTL of the item, greater than zero. None: the table's default.
     pub ttl: Option<Duration>,
-    /// When the item expires, in place of the TTL. If that has passed, the put removes the key.
+    /// When the item expires. It excludes `ttl`. If that has passed, the put removes the key.
     pub expires_at: Option<SystemTime>,
     /// The condition of the write.
     pub condition: Option<Condition>,
@@ -123,15 +124,15 @@ pub enum OperationResult {
     /// The item of a get, if it exists.
     Get(Option<Item>),
     /// The result of a put.
-    Put(PutResponse),
+    Put(WriteOutcome),
     /// The result of a delete.
-    Delete(DeleteResponse),
+    Delete(DeleteOutcome),
     /// Whether the key exists.
     Exists(bool),
     /// The result of an add, with the new number.
-    Add(ModifyResponse),
+    Add(AddOutcome),
     /// The result of a patch.
-    Patch(ModifyResponse),
+    Patch(WriteOutcome),
 }
 
 impl AddOptions {
@@ -231,25 +232,27 @@ impl Operation {
         }
     }
 
-    /// Converts to the protocol message. In a batch or a transaction, `table` and `retry` belong to
+    /// Converts to the protocol message. In a batch or a transaction, `table` and `sequence` belong to
     /// the outer request and are left out here.
-    pub(crate) fn to_wire(&self, table: &str, retry: Option<Retry>) -> v1::Operation {
+    pub(crate) fn to_wire(&self, table: &str, sequence: Option<v1::Sequence>) -> v1::Operation {
         let table = table.to_owned();
         let key = self.key().clone();
         match self {
             Self::Get { options, .. } => get_request(table, key, options).into(),
             Self::Exists { .. } => v1::ExistsRequest { table, key, ..Default::default() }.into(),
-            Self::Put { value, options, .. } => put_request(table, key, value.clone(), options, retry).into(),
+            Self::Put { value, options, .. } => {
+                put_request(table, key, value.clone(), options, sequence).into()
+            }
             Self::Delete { condition, .. } => {
                 let condition = condition.map(Into::into);
-                v1::DeleteRequest { table, key, condition, retry }.into()
+                v1::DeleteRequest { table, key, condition, sequence, ..Default::default() }.into()
             }
             Self::Add { by, options, .. } => match options.ttl {
-                Some(ttl) => add_with_ttl_request(table, key, *by, ttl, retry).into(),
-                None => modify_request(table, key, Change::Add(*by), options.condition, retry).into(),
+                Some(ttl) => add_with_ttl_request(table, key, *by, ttl, sequence).into(),
+                None => modify_request(table, key, Change::Add(*by), options.condition, sequence).into(),
             },
             Self::Patch { patch, condition, .. } => {
-                modify_request(table, key, patch.clone().into(), *condition, retry).into()
+                modify_request(table, key, patch.clone().into(), *condition, sequence).into()
             }
         }
     }
@@ -258,16 +261,31 @@ impl Operation {
     pub(crate) fn result(&self, result: v1::Result) -> Result<OperationResult, v1::Failure> {
         match (result.result, self) {
             (Some(ResultKind::Get(got)), _) => Ok(OperationResult::Get(got.item)),
-            (Some(ResultKind::Put(put)), _) => Ok(OperationResult::Put(put)),
-            (Some(ResultKind::Delete(deleted)), _) => Ok(OperationResult::Delete(deleted)),
+            (Some(ResultKind::Put(put)), _) => Ok(OperationResult::Put(WriteOutcome::written(put.version))),
+            (Some(ResultKind::Delete(deleted)), _) => Ok(OperationResult::Delete(deleted.into())),
             (Some(ResultKind::Exists(exists)), _) => Ok(OperationResult::Exists(exists.exists)),
-            (Some(ResultKind::Modify(added)), Self::Add { .. }) => Ok(OperationResult::Add(added)),
-            (Some(ResultKind::Modify(patched)), Self::Patch { .. }) => Ok(OperationResult::Patch(patched)),
+            (Some(ResultKind::Modify(added)), Self::Add { .. }) => Ok(OperationResult::Add(added.into())),
+            (Some(ResultKind::Modify(patched)), Self::Patch { .. }) => {
+                Ok(OperationResult::Patch(WriteOutcome::written(patched.version)))
+            }
             (Some(ResultKind::Txn(txn)), Self::Add { by, .. }) => {
                 add_with_ttl_response(txn, *by).map(OperationResult::Add)
             }
-            (Some(ResultKind::Failure(failure)), _) => Err(failure),
+            (Some(ResultKind::Failure(failure)), _) => {
+                failure.current_version().and_then(|version| self.unmet(version)).ok_or(failure)
+            }
             _ => Err(mismatched_result()),
+        }
+    }
+
+    /// The result of this operation if its condition does not hold.
+    fn unmet(&self, version: u64) -> Option<OperationResult> {
+        match self {
+            Self::Put { .. } => Some(OperationResult::Put(WriteOutcome::unmet(version))),
+            Self::Delete { .. } => Some(OperationResult::Delete(DeleteOutcome::unmet(version))),
+            Self::Add { .. } => Some(OperationResult::Add(AddOutcome::unmet(version))),
+            Self::Patch { .. } => Some(OperationResult::Patch(WriteOutcome::unmet(version))),
+            Self::Get { .. } | Self::Exists { .. } => None,
         }
     }
 }
@@ -275,7 +293,7 @@ impl Operation {
 impl From<Condition> for v1::Condition {
     fn from(condition: Condition) -> Self {
         let is = match condition {
-            Condition::Absent => Is::Absent(true),
+            Condition::Absent => Is::Exists(false),
             Condition::Exists => Is::Exists(true),
             Condition::Version(version) => Is::Version(version),
         };
@@ -310,7 +328,7 @@ pub(crate) fn put_request(
     key: Bytes,
     value: Bytes,
     options: &PutOptions,
-    retry: Option<Retry>,
+    sequence: Option<v1::Sequence>,
 ) -> v1::PutRequest {
     v1::PutRequest {
         table,
@@ -322,7 +340,8 @@ pub(crate) fn put_request(
             .expires_at
             .map_or(0, |time| to_ms(time.duration_since(UNIX_EPOCH).unwrap_or_default()).max(1)),
         content: options.content.into(),
-        retry,
+        sequence,
+        request_id: String::new(),
     }
 }
 
@@ -332,10 +351,17 @@ pub(crate) fn modify_request(
     key: Bytes,
     change: Change,
     condition: Option<Condition>,
-    retry: Option<Retry>,
+    sequence: Option<v1::Sequence>,
 ) -> v1::ModifyRequest {
     let condition = condition.map(Into::into);
-    v1::ModifyRequest { table, key, change: Some(change), condition, retry, ..v1::ModifyRequest::default() }
+    v1::ModifyRequest {
+        table,
+        key,
+        change: Some(change),
+        condition,
+        sequence,
+        ..v1::ModifyRequest::default()
+    }
 }
 
 /// The transaction that creates a counter with a TTL, or adds to it if it exists.
@@ -344,23 +370,20 @@ pub(crate) fn add_with_ttl_request(
     key: Bytes,
     by: i64,
     ttl: Duration,
-    retry: Option<Retry>,
+    sequence: Option<v1::Sequence>,
 ) -> v1::TxnRequest {
     let options = PutOptions { ttl: Some(ttl), ..PutOptions::default() };
     let then = vec![Operation::put(key.clone(), by.to_string(), options).to_wire("", None)];
     let otherwise = vec![Operation::add(key.clone(), by).to_wire("", None)];
-    let compares = vec![v1::Compare { key, that: Some(That::Absent(true)) }];
-    v1::TxnRequest { table, compares, then, otherwise, retry }
+    let compares = vec![v1::Compare { key, that: Some(That::Exists(false)) }];
+    v1::TxnRequest { table, compares, then, otherwise, sequence, ..v1::TxnRequest::default() }
 }
 
 /// Converts the response to [`add_with_ttl_request`].
-pub(crate) fn add_with_ttl_response(txn: v1::TxnResponse, by: i64) -> Result<ModifyResponse, v1::Failure> {
+pub(crate) fn add_with_ttl_response(txn: v1::TxnResponse, by: i64) -> Result<AddOutcome, v1::Failure> {
     match txn.results.into_iter().next().and_then(|result| result.result) {
-        Some(ResultKind::Modify(added)) => Ok(added),
-        Some(ResultKind::Put(PutResponse { applied, version })) => {
-            let size = by.to_string().len() as u64;
-            Ok(ModifyResponse { applied, version, number: by, size, ..ModifyResponse::default() })
-        }
+        Some(ResultKind::Modify(added)) => Ok(added.into()),
+        Some(ResultKind::Put(put)) => Ok(AddOutcome { applied: true, number: by, version: put.version }),
         _ => Err(mismatched_result()),
     }
 }

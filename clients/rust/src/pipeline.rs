@@ -109,7 +109,7 @@ impl Shared {
     ) -> SentAttempt {
         let (to, answer) = oneshot::channel();
         let reply = Reply { to, _permit: permit };
-        let wire = operation.to_wire(&self.table, attempt.retry.clone());
+        let wire = operation.to_wire(&self.table, attempt.sequence.clone());
         let mut queued = QueuedOperation { operation: wire, size: operation.size(), reply };
         let address = Address::clone(&attempt.address);
         let mut streams = self.streams.lock();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
+use proto::v1::query_request::Missing;
 use proto::v1::query_request::Which;
 use proto::v1::{IndexRange, IndexValues, Item, QueryPlan, QueryRequest, QueryResponse};
 use tonic::{Request, Response, Status, Streaming};
@@ -144,10 +145,10 @@ fn request(table: &str, index: &str, options: &QueryOptions) -> QueryRequest {
     let which = match options.filter.clone() {
         QueryFilter::All => None,
         QueryFilter::Equals(value) => Some(Which::Equals(value)),
-        QueryFilter::In(values) => Some(Which::In(IndexValues { values })),
+        QueryFilter::In(values) => Some(Which::AnyOf(IndexValues { values })),
         QueryFilter::Prefix(prefix) => Some(Which::Prefix(prefix)),
-        QueryFilter::Range(from, to) => Some(Which::Range(IndexRange { from, to })),
-        QueryFilter::Missing => Some(Which::Missing(true)),
+        QueryFilter::Range(from, to) => Some(Which::Range(IndexRange { start: from, end: to })),
+        QueryFilter::Missing => Some(Which::Missing(Missing {})),
     };
     QueryRequest {
         table: table.to_owned(),

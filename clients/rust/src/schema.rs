@@ -23,6 +23,8 @@ pub struct TableOptions {
     pub default_ttl: Option<Duration>,
     /// Reject values that are not JSON.
     pub json_only: bool,
+    /// If the table exists, succeed without changing it.
+    pub if_absent: bool,
 }
 
 /// The options of a new index.
@@ -36,9 +38,9 @@ pub struct IndexOptions {
 
 impl Client {
     /// Creates a table, and waits until its partitions have leaders. If it exists, the error is
-    /// [`Error::AlreadyExists`].
+    /// [`Error::AlreadyExists`], unless the options allow that.
     pub async fn create_table(&self, name: &str, options: TableOptions) -> Result<Table, Error> {
-        let TableOptions { partitions, default_ttl, json_only } = options;
+        let TableOptions { partitions, default_ttl, json_only, if_absent } = options;
         check_ttl(default_ttl)?;
         let values = ValueSettings { constraint: Constraint::JsonOnly.into(), ..ValueSettings::default() };
         let request = CreateTableRequest {
@@ -52,7 +54,10 @@ impl Client {
             wait: true,
             ..CreateTableRequest::default()
         };
-        self.admin().create_table(request).await?;
+        match self.admin().create_table(request).await {
+            Err(Error::AlreadyExists(_)) if if_absent => {}
+            result => drop(result?),
+        }
         Ok(self.table(name))
     }
 

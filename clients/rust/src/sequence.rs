@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::MAX_SESSION_RESPONSES;
-use proto::v1::Retry;
+use proto::v1::Sequence;
 use uuid::Uuid;
 
 use crate::operation::to_ms;
@@ -105,16 +105,15 @@ impl Session {
 }
 
 impl Ticket {
-    /// The retry information of the next attempt.
-    pub(crate) fn retry(&self, attempt: u32, age: Duration) -> Retry {
+    /// The sequence number of the next attempt.
+    pub(crate) fn sequence(&self, attempt: u32, age: Duration) -> Sequence {
         let session = &self.sequences.0.lock().all[self.session];
-        Retry {
-            client: session.client.clone(),
-            sequence: self.sequence,
+        Sequence {
+            client_id: session.client.clone(),
+            number: self.sequence,
             lowest_unacknowledged: session.lowest_unacknowledged(),
             attempt,
             age_ms: to_ms(age),
-            ..Retry::default()
         }
     }
 }
@@ -136,11 +135,11 @@ mod tests {
         let second = sequences.begin(1);
         let third = sequences.begin(1);
         drop(second);
-        let retry = third.retry(2, Duration::from_millis(40));
-        assert_eq!((retry.sequence, retry.lowest_unacknowledged), (3, 1));
+        let retry = third.sequence(2, Duration::from_millis(40));
+        assert_eq!((retry.number, retry.lowest_unacknowledged), (3, 1));
         assert_eq!((retry.attempt, retry.age_ms), (2, 40));
         drop(first);
-        assert_eq!(third.retry(0, Duration::ZERO).lowest_unacknowledged, 3);
+        assert_eq!(third.sequence(0, Duration::ZERO).lowest_unacknowledged, 3);
     }
 
     #[test]
@@ -150,11 +149,11 @@ mod tests {
         for responses in [1, 1_000, 1] {
             let _slow = sequences.begin(1);
             for _ in 0..3 * MAX_SESSION_RESPONSES {
-                let retry = sequences.begin(responses).retry(0, Duration::ZERO);
+                let retry = sequences.begin(responses).sequence(0, Duration::ZERO);
                 assert!(
-                    retry.sequence + responses - retry.lowest_unacknowledged <= MAX_SESSION_RESPONSES as u64
+                    retry.number + responses - retry.lowest_unacknowledged <= MAX_SESSION_RESPONSES as u64
                 );
-                assert!(used.insert((retry.client, retry.sequence)));
+                assert!(used.insert((retry.client_id, retry.number)));
             }
         }
         assert_eq!(sequences.0.lock().all.len(), 2, "a session is used again");
@@ -164,7 +163,8 @@ mod tests {
     fn the_number_of_sessions_is_limited() {
         let sequences = Sequences::new_client();
         let writes: Vec<_> = (0..=MAX_SESSIONS * MAX_SESSION_RESPONSES).map(|_| sequences.begin(1)).collect();
-        let clients: BTreeSet<_> = writes.iter().map(|write| write.retry(0, Duration::ZERO).client).collect();
+        let clients: BTreeSet<_> =
+            writes.iter().map(|write| write.sequence(0, Duration::ZERO).client_id).collect();
         assert_eq!(clients.len(), MAX_SESSIONS);
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::Reply;
 use proto::v1::modify_request::Change;
-use proto::v1::{DeleteRequest, DeleteResponse, ExistsRequest, Item, ModifyResponse, PutResponse, QueryPlan};
+use proto::v1::{DeleteRequest, ExistsRequest, Item, ModifyResponse, QueryPlan};
 
 use crate::admin::Admin;
 use crate::attempts::{Attempts, Target, unary};
-use crate::batch::{self, BatchOutcome};
+use crate::batch;
 use crate::client::Client;
 use crate::command;
 use crate::core::kv_client;
@@ -19,6 +19,7 @@ use crate::operation::{
     AddOptions, Condition, GetOptions, Operation, OperationResult, Patch, PutOptions, add_with_ttl_request,
     add_with_ttl_response, check_ttl, get_request, modify_request, put_request,
 };
+use crate::outcome::{AddOutcome, DeleteOutcome, Outcome as _, WriteOutcome};
 use crate::query::{self, Query, QueryOptions};
 use crate::retry::Effect;
 use crate::scan::{Scan, ScanOptions};
@@ -64,12 +65,12 @@ impl Table {
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
         options: PutOptions,
-    ) -> Result<PutResponse, Error> {
+    ) -> Result<WriteOutcome, Error> {
         self.put_bytes(key.into(), value.into(), options).await
     }
 
     /// Adds to an integer value atomically. The response has the new number. A missing item counts as 0.
-    pub async fn add(&self, key: impl Into<Bytes>, by: i64) -> Result<ModifyResponse, Error> {
+    pub async fn add(&self, key: impl Into<Bytes>, by: i64) -> Result<AddOutcome, Error> {
         self.add_with(key, by, AddOptions::default()).await
     }
 
@@ -79,7 +80,7 @@ impl Table {
         key: impl Into<Bytes>,
         by: i64,
         options: AddOptions,
-    ) -> Result<ModifyResponse, Error> {
+    ) -> Result<AddOutcome, Error> {
         self.add_bytes(key.into(), by, options).await
     }
 
@@ -89,8 +90,8 @@ impl Table {
         key: impl Into<Bytes>,
         patch: Patch,
         condition: Option<Condition>,
-    ) -> Result<ModifyResponse, Error> {
-        self.modify(key.into(), patch.into(), condition).await
+    ) -> Result<WriteOutcome, Error> {
+        self.change(key.into(), patch.into(), condition).await
     }
 
     /// Deletes a key. The response says whether the key existed and whether the condition held.
@@ -98,7 +99,7 @@ impl Table {
         &self,
         key: impl Into<Bytes>,
         condition: Option<Condition>,
-    ) -> Result<DeleteResponse, Error> {
+    ) -> Result<DeleteOutcome, Error> {
         self.delete_bytes(key.into(), condition).await
     }
 
@@ -115,15 +116,16 @@ impl Table {
     }
 
     /// Runs many independent operations. The list may have any length: it is split by partition and
-    /// by size, and the parts run in parallel. Operations on the same key keep their order.
-    pub async fn batch(&self, operations: Vec<Operation>) -> BatchOutcome {
+    /// by size, and the parts run in parallel. Operations on the same key keep their order. Each has its
+    /// own result. If the options of one are invalid, none runs.
+    pub async fn batch(&self, operations: Vec<Operation>) -> Vec<Result<OperationResult, Error>> {
         batch::independent(&self.client, &self.name, operations, self.deadline).await
     }
 
     /// Runs all operations atomically. All keys must be in one slot, unless the table allows any keys.
-    /// The list must be within the limits of a batch. If a condition does not hold, nothing is written,
-    /// and the result says so.
-    pub async fn batch_atomic(&self, operations: Vec<Operation>) -> Result<BatchOutcome, Error> {
+    /// The list must be within the limits of a batch. If an operation fails or its condition does not hold,
+    /// nothing is written, and the error is [`Error::RolledBack`].
+    pub async fn batch_atomic(&self, operations: Vec<Operation>) -> Result<Vec<OperationResult>, Error> {
         batch::atomic(&self.client, &self.name, operations, self.deadline).await
     }
 
@@ -193,27 +195,28 @@ impl Table {
         Ok(response.item)
     }
 
-    async fn put_bytes(&self, key: Bytes, value: Bytes, options: PutOptions) -> Result<PutResponse, Error> {
+    async fn put_bytes(&self, key: Bytes, value: Bytes, options: PutOptions) -> Result<WriteOutcome, Error> {
         check_ttl(options.ttl)?;
-        unary(self.attempts(&key, Effect::Sequenced), |attempt| {
-            let retry = attempt.retry.clone();
-            let message = put_request(self.name.to_string(), key.clone(), value.clone(), &options, retry);
+        let response = unary(self.attempts(&key, Effect::Sequenced), |attempt| {
+            let sequence = attempt.sequence.clone();
+            let message = put_request(self.name.to_string(), key.clone(), value.clone(), &options, sequence);
             async move { kv_client(attempt.channel.clone()).put(attempt.request(message)).await }
-        })
-        .await
+        });
+        WriteOutcome::or_unmet(response.await.map(|put| WriteOutcome::written(put.version)))
     }
 
-    async fn delete_bytes(&self, key: Bytes, condition: Option<Condition>) -> Result<DeleteResponse, Error> {
-        unary(self.attempts(&key, Effect::Sequenced), |attempt| {
+    async fn delete_bytes(&self, key: Bytes, condition: Option<Condition>) -> Result<DeleteOutcome, Error> {
+        let response = unary(self.attempts(&key, Effect::Sequenced), |attempt| {
             let message = DeleteRequest {
                 table: self.name.to_string(),
                 key: key.clone(),
                 condition: condition.map(Into::into),
-                retry: attempt.retry.clone(),
+                sequence: attempt.sequence.clone(),
+                request_id: String::new(),
             };
             async move { kv_client(attempt.channel.clone()).delete(attempt.request(message)).await }
-        })
-        .await
+        });
+        DeleteOutcome::or_unmet(response.await.map(Into::into))
     }
 
     async fn delete_prefix_bytes(&self, prefix: Bytes) -> Result<u64, Error> {
@@ -224,7 +227,7 @@ impl Table {
         let mut deleted = 0;
         while let Some(page) = scan.next_page().await {
             let deletes = page?.items.into_iter().map(|item| Operation::delete(item.key, None)).collect();
-            for result in self.batch(deletes).await.results {
+            for result in self.batch(deletes).await {
                 deleted += u64::from(matches!(result?, OperationResult::Delete(delete) if delete.deleted));
             }
         }
@@ -246,14 +249,16 @@ impl Table {
         Ok(response.exists)
     }
 
-    async fn add_bytes(&self, key: Bytes, by: i64, options: AddOptions) -> Result<ModifyResponse, Error> {
+    async fn add_bytes(&self, key: Bytes, by: i64, options: AddOptions) -> Result<AddOutcome, Error> {
         options.check()?;
         let Some(ttl) = options.ttl else {
-            return self.modify(key, Change::Add(by), options.condition).await;
+            return AddOutcome::or_unmet(
+                self.modify(key, Change::Add(by), options.condition).await.map(Into::into),
+            );
         };
         let response = unary(self.attempts(&key, Effect::Sequenced), |attempt| {
             let message =
-                add_with_ttl_request(self.name.to_string(), key.clone(), by, ttl, attempt.retry.clone());
+                add_with_ttl_request(self.name.to_string(), key.clone(), by, ttl, attempt.sequence.clone());
             async move { kv_client(attempt.channel.clone()).txn(attempt.request(message)).await }
         })
         .await
@@ -261,16 +266,26 @@ impl Table {
         add_with_ttl_response(response, by).map_err(|failure| Error::from_failure(&failure))
     }
 
-    pub(crate) async fn modify(
+    pub(crate) async fn change(
+        &self,
+        key: Bytes,
+        change: Change,
+        condition: Option<Condition>,
+    ) -> Result<WriteOutcome, Error> {
+        let response = self.modify(key, change, condition).await;
+        WriteOutcome::or_unmet(response.map(|changed| WriteOutcome::written(changed.version)))
+    }
+
+    async fn modify(
         &self,
         key: Bytes,
         change: Change,
         condition: Option<Condition>,
     ) -> Result<ModifyResponse, Error> {
         unary(self.attempts(&key, Effect::Sequenced), |attempt| {
-            let retry = attempt.retry.clone();
+            let sequence = attempt.sequence.clone();
             let message =
-                modify_request(self.name.to_string(), key.clone(), change.clone(), condition, retry);
+                modify_request(self.name.to_string(), key.clone(), change.clone(), condition, sequence);
             async move { kv_client(attempt.channel.clone()).modify(attempt.request(message)).await }
         })
         .await

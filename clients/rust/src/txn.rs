@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use proto::MAX_READ_BYTES;
 use proto::v1::compare::That;
 use proto::v1::{self, TxnRequest};
 
@@ -44,7 +45,7 @@ pub struct TxnOutcome {
 impl Compare {
     /// The key does not exist.
     pub fn absent(key: impl Into<Bytes>) -> Self {
-        Self { key: key.into(), that: That::Absent(true) }
+        Self { key: key.into(), that: That::Exists(false) }
     }
 
     /// The key exists.
@@ -57,7 +58,7 @@ impl Compare {
         Self { key: key.into(), that: That::VersionEquals(version) }
     }
 
-    /// The key's version is below this one.
+    /// The key's version is below this one. An absent key has the version 0.
     pub fn version_below(key: impl Into<Bytes>, version: u64) -> Self {
         Self { key: key.into(), that: That::VersionBelow(version) }
     }
@@ -110,7 +111,7 @@ impl Txn {
         compared.chain(self.then.iter().chain(&self.otherwise).map(Operation::key)).next()
     }
 
-    fn to_wire(&self, table: &str, retry: Option<v1::Retry>) -> TxnRequest {
+    fn to_wire(&self, table: &str, sequence: Option<v1::Sequence>) -> TxnRequest {
         let list = |operations: &[Operation]| {
             operations.iter().map(|operation| operation.to_wire("", None)).collect()
         };
@@ -121,7 +122,9 @@ impl Txn {
             compares: self.compares.iter().map(compare).collect(),
             then: list(&self.then),
             otherwise: list(&self.otherwise),
-            retry,
+            max_read_bytes: MAX_READ_BYTES,
+            sequence,
+            request_id: String::new(),
         }
     }
 }
@@ -140,14 +143,15 @@ pub(crate) async fn run(
         None => Target::Any,
     };
     let response = unary(Attempts::new(client, place, effect, deadline), |attempt| {
-        let message = txn.to_wire(table, attempt.retry.clone());
+        let message = txn.to_wire(table, attempt.sequence.clone());
         async move { kv_client(attempt.channel.clone()).txn(attempt.request(message)).await }
     })
     .await?;
-    let operations = if response.succeeded { &txn.then } else { &txn.otherwise };
+    let succeeded = response.succeeded();
+    let operations = if succeeded { &txn.then } else { &txn.otherwise };
     let results = operations
         .iter()
         .zip(response.results)
         .map(|(operation, result)| operation.result(result).map_err(|failure| Error::from_failure(&failure)));
-    Ok(TxnOutcome { succeeded: response.succeeded, results: results.collect::<Result<_, _>>()? })
+    Ok(TxnOutcome { succeeded, results: results.collect::<Result<_, _>>()? })
 }

@@ -52,7 +52,7 @@ pub struct Interest {
 /// The options of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchOptions {
-    /// The initial interests.
+    /// The initial interests. A watch needs at least one.
     pub interests: Vec<Interest>,
     /// The resume token of an earlier watch of the table. Empty: start now.
     pub token: Bytes,
@@ -61,7 +61,7 @@ pub struct WatchOptions {
     /// If the changes after the token are no longer available, restart with all items instead of
     /// failing.
     pub restart_if_compacted: bool,
-    /// How often the watch reports its position while there are no events.
+    /// How often the watch reports its position while there are no events: from 0.1 to 300 seconds.
     pub progress: Duration,
     /// The maximum number of events in one response. A caller can stop after each response.
     pub max_events: Option<u32>,
@@ -111,6 +111,8 @@ pub struct Watch {
     restarted: bool,
     /// The response that arrived while the watch was starting.
     first: Option<Changes>,
+    /// The interest that was removed last.
+    removed: Option<Interest>,
 }
 
 #[derive(Debug)]
@@ -141,7 +143,7 @@ impl Interest {
 
 impl Watch {
     pub(crate) fn new(client: Client, table: &Arc<str>, options: WatchOptions, deadline: Duration) -> Self {
-        let items_incomplete = options.with_items;
+        let items_incomplete = options.with_items && options.token.is_empty();
         Self {
             client,
             table: table.to_string(),
@@ -152,13 +154,14 @@ impl Watch {
             has_received_items: false,
             restarted: false,
             first: None,
+            removed: None,
         }
     }
 
     /// Starts the watch now instead of with the first call of [`Self::next`]. Changes after this
     /// returns are certainly included.
     pub async fn begin(&mut self) -> Result<(), Error> {
-        if self.options.token.is_empty() && !self.items_incomplete && !self.options.interests.is_empty() {
+        if self.options.token.is_empty() && !self.items_incomplete {
             // Another node can only continue from the token in the first response.
             if self.first.is_none() {
                 self.first = Some(self.next().await?);
@@ -213,7 +216,9 @@ impl Watch {
 
     /// Removes an interest. Some of its events may still arrive.
     pub async fn remove(&mut self, id: u64) {
-        self.options.interests.retain(|interest| interest.id != id);
+        if let Some(index) = self.options.interests.iter().position(|interest| interest.id == id) {
+            self.removed = Some(self.options.interests.remove(index));
+        }
         self.send(Ask::Remove(id)).await;
     }
 
@@ -259,11 +264,16 @@ impl Watch {
     }
 
     async fn connect(&mut self, attempts: &mut Attempts) -> Result<(), Error> {
+        // A stream that begins without interests has all keys. So it begins with the last one, and removes it.
+        let placeholder = self.removed.as_ref().filter(|_| self.options.interests.is_empty());
+        if self.options.interests.is_empty() && placeholder.is_none() {
+            return Err(Error::InvalidArgument("a watch needs at least one interest".into()));
+        }
         let begin = BeginWatch {
             table: self.table.clone(),
             token: self.options.token.clone(),
             with_items: self.items_incomplete,
-            interests: self.options.interests.iter().map(Interest::to_wire).collect(),
+            interests: self.options.interests.iter().chain(placeholder).map(Interest::to_wire).collect(),
             progress_ms: to_ms(self.options.progress),
             max_events: self.options.max_events.unwrap_or(0),
         };
@@ -272,6 +282,9 @@ impl Watch {
         let (asks, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
         // The queue is empty, so this cannot fail.
         let _ = asks.try_send(WatchRequest { request: Some(Ask::Begin(begin)) });
+        if let Some(placeholder) = placeholder {
+            let _ = asks.try_send(WatchRequest { request: Some(Ask::Remove(placeholder.id)) });
+        }
         let requests = std::sync::Mutex::new(Some(requests));
         let send = |attempt: crate::attempts::Attempt| {
             let requests = requests.lock().ok().and_then(|mut requests| requests.take());

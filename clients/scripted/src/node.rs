@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use proto::v1::error_detail::Detail;
 use proto::v1::kv_server::{Kv, KvServer};
-use proto::v1::{self, Failure, NotLeader, Reason, Retry, ScanResponse, StreamResponse};
+use proto::v1::{self, Failure, NotLeader, Reason, ScanResponse, StreamResponse};
 use proto::{OperationKind, TypedOperation};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::{TcpListenerStream, WatchStream};
@@ -28,8 +28,6 @@ pub enum Step {
     /// Runs it after this time.
     RunAfter(Duration),
     Reject(Failure),
-    /// Returns this result without running it.
-    Respond(Box<v1::Result>),
     /// Closes its connections without running it.
     DisconnectBefore,
     /// Runs it and closes its connections before responding.
@@ -115,9 +113,9 @@ impl Node {
         self.state.received.lock().clone()
     }
 
-    /// The retry information of the received writes, in order.
-    pub fn retries(&self) -> Vec<Retry> {
-        self.state.received.lock().iter().filter_map(|operation| operation.retry().cloned()).collect()
+    /// The sequence numbers of the received writes, in order.
+    pub fn sequences(&self) -> Vec<v1::Sequence> {
+        self.received().iter_mut().filter_map(|operation| operation.take_identity().1).collect()
     }
 
     /// The number of operations in each frame of a stream.
@@ -152,7 +150,6 @@ impl State {
                 self.store.apply(operation)
             }
             Step::Reject(failure) => failure.into(),
-            Step::Respond(result) => *result,
             Step::DisconnectBefore => {
                 self.disconnector.cut();
                 std::future::pending().await
@@ -170,7 +167,7 @@ impl State {
 struct Service(Arc<State>);
 
 impl Service {
-    async fn unary<O: TypedOperation>(
+    async fn unary<O: TypedOperation + Into<OperationKind>>(
         &self,
         timeout: Option<Duration>,
         operation: O,
@@ -179,15 +176,15 @@ impl Service {
         O::response(self.0.act(operation.into()).await).map(Response::new).map_err(Failure::into_status)
     }
 
-    /// Runs a command as the operation `Execute`, as a real node does. Every reply is null.
+    /// Runs a command like any other write, with its arguments as the key. Every reply is null.
     async fn run_command(
         &self,
         timeout: Option<Duration>,
         request: v1::CommandRequest,
     ) -> Result<Response<v1::CommandResponse>, Status> {
-        let v1::CommandRequest { table, arguments, retry } = request;
-        let commands = vec![v1::CommandLine { words: arguments }];
-        self.unary(timeout, v1::ExecuteRequest { table, commands, retry, ..v1::ExecuteRequest::default() })
+        let v1::CommandRequest { table, arguments, sequence, .. } = request;
+        let key = format!("{arguments:?}").into();
+        self.unary(timeout, v1::ModifyRequest { table, key, sequence, ..v1::ModifyRequest::default() })
             .await?;
         Ok(Response::new(v1::CommandResponse::default()))
     }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::OperationKind;
 use proto::v1::{
-    BatchRequest, BatchResponse, DeleteResponse, ExecuteResponse, ExistsResponse, GetResponse, Item,
-    MapResponse, ModifyResponse, PutResponse, Result as Answer, Retry, TxnResponse,
+    BatchRequest, BatchResponse, DeleteResponse, ExistsResponse, GetResponse, Item, MapResponse,
+    ModifyResponse, PutResponse, Result as Answer, Sequence, TxnResponse,
 };
 use tokio::sync::watch;
 
@@ -37,16 +37,16 @@ impl Store {
     }
 
     /// Runs an operation, or returns the stored result for its sequence number.
-    pub fn apply(&self, operation: OperationKind) -> Answer {
+    pub fn apply(&self, mut operation: OperationKind) -> Answer {
         let mut inner = self.inner.lock();
-        inner.once(operation.retry().cloned(), |inner| inner.apply(operation))
+        inner.once(operation.take_identity().1, |inner| inner.apply(operation))
     }
 }
 
 impl Inner {
-    fn once(&mut self, retry: Option<Retry>, apply: impl FnOnce(&mut Self) -> Answer) -> Answer {
-        let Some(retry) = retry else { return apply(self) };
-        let session = (retry.client, retry.sequence);
+    fn once(&mut self, sequence: Option<Sequence>, apply: impl FnOnce(&mut Self) -> Answer) -> Answer {
+        let Some(sequence) = sequence else { return apply(self) };
+        let session = (sequence.client_id, sequence.number);
         if let Some(answer) = self.sessions.get(&session) {
             return answer.clone();
         }
@@ -67,30 +67,26 @@ impl Inner {
                 let version = self.version;
                 let item = Item { key: put.key.clone(), value: put.value, version, ..Item::default() };
                 self.items.insert(put.key, item);
-                PutResponse { applied: true, version }.into()
+                PutResponse { version }.into()
             }
             OperationKind::Delete(delete) => {
                 self.applied += 1;
                 let deleted = self.items.remove(&delete.key).is_some();
-                DeleteResponse { deleted, version: 0 }.into()
+                DeleteResponse { deleted }.into()
             }
             OperationKind::Batch(batch) => self.batch(batch).into(),
             OperationKind::Txn(txn) => {
                 let results = txn.then.into_iter().filter_map(|op| op.operation).map(|op| self.apply(op));
-                TxnResponse { results: results.collect(), succeeded: true }.into()
+                TxnResponse { results: results.collect(), succeeded: Some(true) }.into()
             }
             // The value does not matter to tests of clients.
             OperationKind::Modify(_) => {
                 self.version += 1;
                 self.applied += 1;
                 let version = self.version;
-                ModifyResponse { applied: true, version, ..ModifyResponse::default() }.into()
+                ModifyResponse { version, ..ModifyResponse::default() }.into()
             }
-            OperationKind::Execute(_) => {
-                self.applied += 1;
-                ExecuteResponse::default().into()
-            }
-            OperationKind::Copy(_) | OperationKind::Clear(_) => {
+            OperationKind::Copy(_) => {
                 panic!("clients never send {operation:?}")
             }
         }
@@ -98,6 +94,6 @@ impl Inner {
 
     fn batch(&mut self, batch: BatchRequest) -> BatchResponse {
         let results = batch.operations.into_iter().filter_map(|op| op.operation).map(|op| self.apply(op));
-        BatchResponse { results: results.collect(), applied: true }
+        BatchResponse { results: results.collect() }
     }
 }

@@ -99,6 +99,7 @@ interface Request extends Omit<JsonOperation, 'if'> {
   partitions?: number;
   default_ttl_ms?: number;
   json_only?: boolean;
+  if_absent?: boolean;
   path: string;
   type?: IndexOptions['type'];
   unique?: boolean;
@@ -171,11 +172,11 @@ async function run(table: Table, request: Request, options: CallOptions): Promis
       return table.patch(key, merge === undefined ? { json } : { merge }, { ...options, if: condition });
     }
     case 'batch': {
-      const { applied, results } = await table.batch(request.operations.map(operationOf), {
+      const results = await table.batch(request.operations.map(operationOf), {
         ...options,
         atomic: request.atomic,
       });
-      return { applied, results: results.map(resultOf) };
+      return { results: results.map(resultOf) };
     }
     case 'txn': {
       const compares = (Array.isArray(request.if) ? request.if : []).map(compareOf);
@@ -246,8 +247,8 @@ async function run(table: Table, request: Request, options: CallOptions): Promis
       return leaders;
     }
     case 'create_table': {
-      const { partitions, default_ttl_ms: defaultTtlMs, json_only: jsonOnly } = request;
-      await client.createTable(table.name, { ...options, partitions, defaultTtlMs, jsonOnly });
+      const { partitions, default_ttl_ms: defaultTtlMs, json_only: jsonOnly, if_absent: ifAbsent } = request;
+      await client.createTable(table.name, { ...options, partitions, defaultTtlMs, jsonOnly, ifAbsent });
       return null;
     }
     case 'list_tables':
@@ -438,11 +439,11 @@ function json(bytes: Buffer): JsonBytes {
 
 /** Prints a line. Bytes and versions can be anywhere in it. */
 function print(line: object) {
-  const text = JSON.stringify(line, function (this: Record<string, unknown>, name, value: unknown) {
-    // Buffers have a conversion of their own, which has been applied to `value`.
+  const text = JSON.stringify(line, function (this: Record<string, unknown>, name) {
+    // Buffers and results have a conversion of their own, which the contract does not use.
     const original = this[name];
     if (Buffer.isBuffer(original)) return json(original);
-    return typeof original === 'bigint' ? Number(original) : value;
+    return typeof original === 'bigint' ? Number(original) : original;
   });
   process.stdout.write(`${text}\n`);
 }

@@ -32,7 +32,7 @@ const { number: visits } = await db.add('tour/visits');
 assert(visits > 0n);
 
 // [batch]
-const { results } = await db.batch([
+const results = await db.batch([
   { put: 'tour/a', value: '1' },
   { put: 'tour/b', value: '2' },
   { get: 'tour/a' },

@@ -87,7 +87,10 @@ export const addend = integer(-(2n ** 63n), 2n ** 63n - 1n);
 const object = is('an object', isObject);
 const flag = is('true or false', (value) => typeof value === 'boolean');
 const onlyTrue = is('true', (value) => value === true);
-const version = integer(0n, 2n ** 64n - 1n);
+const unsigned = integer(0n, 2n ** 64n - 1n);
+// `JSON.stringify` writes a version as decimal text.
+const version: Check = (value, name) =>
+  unsigned(typeof value === 'string' && /^\d+$/.test(value) ? BigInt(value) : value, name);
 const amount = is('a number that is not negative', (value) => typeof value === 'number' && value >= 0);
 const finite = is('a finite number', (value) => typeof value === 'number' && Math.abs(value) < 2 ** 53);
 const ttl: Check = (value, name) => {
@@ -186,6 +189,7 @@ export const tableOptions = options<TableOptions>({
   ),
   defaultTtlMs: ttl,
   jsonOnly: flag,
+  ifAbsent: flag,
 });
 export const indexOptions = options<IndexOptions>({
   ...call,

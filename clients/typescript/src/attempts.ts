@@ -1,7 +1,7 @@
 import { Connection } from './connection.js';
 import type { Core } from './core.js';
 import { OutcomeUnknownError } from './errors.js';
-import type { Method, RetryMessage } from './messages.js';
+import type { Method, SequenceMessage } from './messages.js';
 import type { CallOptions } from './options.js';
 import { REFRESH_TIMEOUT_MS } from './partition-map.js';
 import { AttemptFailure, AttemptHistory, type Effect, backoffMs, decide, finalError } from './retry.js';
@@ -54,15 +54,15 @@ export class Attempts {
   /** Makes attempts at a unary call until it has a result. `check` can reject a response. */
   async unary<Request, Response>(
     method: Method<Request, Response>,
-    request: (retry: RetryMessage | undefined) => Request,
+    request: (sequence: SequenceMessage | undefined) => Request,
     check?: (response: Response) => AttemptFailure | undefined,
   ): Promise<Response> {
     const ticket = this.effect === 'sequenced' ? this.core.sequences.begin(this.responses) : undefined;
     try {
       for (;;) {
         const connection = await this.connect();
-        const retry = ticket?.session.retry(ticket.sequence, this.history.ambiguous, this.ageMs);
-        const response = await this.send(connection, method, request(retry));
+        const sequence = ticket?.session.message(ticket.sequence, this.history.ambiguous, this.ageMs);
+        const response = await this.send(connection, method, request(sequence));
         const failure = response instanceof AttemptFailure ? response : check?.(response);
         if (failure === undefined) {
           this.core.connections.trust(connection.address);

@@ -5,7 +5,8 @@ import { status } from '@grpc/grpc-js';
 import { Attempts } from './attempts.js';
 import type { Core } from './core.js';
 import { OutcomeUnknownError, OverLimitError, TrilithError, UnavailableError } from './errors.js';
-import { type Failure, type ResultMessage, methods, unlessEmpty } from './messages.js';
+import { reasonOf } from './failure.js';
+import { type Failure, MAX_READ_BYTES, type ResultMessage, methods, unlessEmpty } from './messages.js';
 import type { EncodedOperation, Operation, ResultOf } from './operation.js';
 import type { CallOptions } from './options.js';
 import { AttemptFailure, finalError } from './retry.js';
@@ -71,7 +72,7 @@ async function runRequest(
   // Otherwise the order of the operations on a key would matter for a retry of some of them.
   const canRetrySome = !hasWrites || new Set(ids).size === ids.length;
   const results: (ResultMessage | undefined)[] = operations.map(() => undefined);
-  const isDone = (index: number) => results[index] !== undefined && !results[index].failure;
+  const isDone = (index: number) => results[index] !== undefined && !failureIn(results[index]);
   /** Operations that may have been applied although a node returned an error for them. */
   const ambiguous = new Set<number>();
   /** The number of attempts that failed only because of such an operation. */
@@ -84,13 +85,14 @@ async function runRequest(
   try {
     await attempts.unary(
       methods.batch,
-      (retry) => ({
+      (sequence) => ({
         table,
         // Nodes identify an operation by its index, so a finished one is replaced by a read.
         operations: operations.map(({ key, message }, index) =>
           isDone(index) ? { exists: { key: unlessEmpty(key) } } : message,
         ),
-        retry,
+        max_read_bytes: MAX_READ_BYTES,
+        sequence,
       }),
       (response) => {
         if (response.results.length !== operations.length) return mismatch();
@@ -98,8 +100,8 @@ async function runRequest(
         response.results.forEach((result, index) => {
           if (isDone(index)) return;
           results[index] = result;
-          if (!result.failure) return;
-          const failure = AttemptFailure.rejected(result.failure);
+          const failure = failureIn(result);
+          if (!failure) return;
           if (failure.isAmbiguous) ambiguous.add(index);
           failures.push(failure);
         });
@@ -121,13 +123,10 @@ async function runRequest(
   return operations.map((operation, index) => {
     const result = results[index];
     if (!result) return error;
-    if (result.failure) {
+    const failure = failureIn(result);
+    if (failure) {
       const history = { ambiguous: hasLostResponse || ambiguous.has(index) ? 1 : 0 };
-      return finalError(
-        isWrite(operation) ? 'sequenced' : 'read_only',
-        history,
-        AttemptFailure.rejected(result.failure),
-      );
+      return finalError(isWrite(operation) ? 'sequenced' : 'read_only', history, failure);
     }
     const isLate =
       hasLostResponse &&
@@ -139,6 +138,11 @@ async function runRequest(
         )
       : operation.resultOf(result);
   });
+}
+
+/** The failure of an operation. A condition that does not hold counts as a result. */
+function failureIn({ failure }: ResultMessage): AttemptFailure | undefined {
+  return failure && reasonOf(failure) !== 'CONDITION_NOT_MET' ? AttemptFailure.rejected(failure) : undefined;
 }
 
 /** Splits a list into requests within the limits. */

@@ -1,7 +1,7 @@
 import * as check from './arguments.js';
 import { Attempts } from './attempts.js';
 import { Core } from './core.js';
-import { UnavailableError } from './errors.js';
+import { AlreadyExistsError, UnavailableError } from './errors.js';
 import { methods, ttlMessage } from './messages.js';
 import { type CallOptions, type Options, settingsOf } from './options.js';
 import { AttemptFailure } from './retry.js';
@@ -15,6 +15,8 @@ export interface TableOptions extends CallOptions {
   defaultTtlMs?: number;
   /** Reject values that are not JSON. */
   jsonOnly?: boolean;
+  /** Also succeed if the table exists. Its options do not change. */
+  ifAbsent?: boolean;
 }
 
 /**
@@ -41,15 +43,19 @@ export class Client extends Table {
   async createTable(name: string, options: TableOptions = {}): Promise<Table> {
     const table = this.table(name);
     check.tableOptions(options, 'options');
-    const { partitions, defaultTtlMs, jsonOnly } = options;
-    const values = jsonOnly ? { constraint: 'JSON_ONLY' as const } : undefined;
+    const { partitions, defaultTtlMs, jsonOnly, ifAbsent } = options;
+    const values = jsonOnly ? { constraint: 'CONSTRAINT_JSON_ONLY' as const } : undefined;
     const request = {
       name,
       partitions,
       options: { default_ttl_ms: ttlMessage(defaultTtlMs), values },
       wait: true,
     };
-    await new Attempts(this.core, 'not_idempotent', options).unary(methods.createTable, () => request);
+    try {
+      await new Attempts(this.core, 'not_idempotent', options).unary(methods.createTable, () => request);
+    } catch (error) {
+      if (!(ifAbsent && error instanceof AlreadyExistsError)) throw error;
+    }
     this.core.map.expire();
     return table;
   }

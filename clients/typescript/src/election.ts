@@ -1,6 +1,7 @@
 import * as check from './arguments.js';
 import type { Bytes } from './bytes.js';
 import type { Item } from './item.js';
+import { serializable } from './json.js';
 import type { Lock, LockOptions, TryLockOptions } from './lock.js';
 import type { CallOptions } from './options.js';
 import { slot } from './slot.js';
@@ -72,5 +73,5 @@ export class Election {
 }
 
 function leaderOf(item: Item | null): Leader | null {
-  return item && { value: item.value, token: item.version };
+  return item && serializable({ value: item.value, token: item.version });
 }

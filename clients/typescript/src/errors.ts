@@ -1,3 +1,4 @@
+import { jsonOf } from './json.js';
 import type { Limit, Reason } from './reasons.js';
 
 /** An error of a call. Results such as "no such key" are values, not errors. */
@@ -6,11 +7,19 @@ export abstract class TrilithError extends Error {
   abstract readonly code: string;
   /** The cause. It is absent if the error is not from a node, or this client does not know its reason. */
   declare reason?: Reason;
-  /** The operation at which a transaction was rolled back: `then[1]`, or `otherwise[0]` for `else`. */
+  /**
+   * The operation at which a transaction was rolled back: `then[1]`, or `otherwise[0]` for `else`. In an
+   * atomic batch: `operations[2]`.
+   */
   declare operation?: string;
 
   override get name(): string {
     return this.constructor.name;
+  }
+
+  /** The form for `JSON.stringify`. */
+  toJSON(): object {
+    return jsonOf({ ...this, message: this.message });
   }
 }
 
@@ -91,9 +100,17 @@ export class UniqueViolationError extends TrilithError {
   }
 }
 
-/** The condition of an operation in a transaction does not hold. Nothing was done. */
+/** The condition of an operation in a transaction or an atomic batch does not hold. Nothing was done. */
 export class ConditionNotMetError extends TrilithError {
   readonly code = 'ConditionNotMet';
+
+  constructor(
+    message: string,
+    /** The version of the operation's key. 0: it does not exist. */
+    readonly currentVersion: bigint,
+  ) {
+    super(message);
+  }
 }
 
 /** A Redis command has replied with an error. A script keeps the writes before its error. */

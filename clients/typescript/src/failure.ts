@@ -33,7 +33,6 @@ const PLAIN_ERRORS = {
   AlreadyExists: AlreadyExistsError,
   BadCursor: BadCursorError,
   BadToken: BadTokenError,
-  ConditionNotMet: ConditionNotMetError,
   DeadlineExceeded: DeadlineExceededError,
   FailedPrecondition: FailedPreconditionError,
   Internal: InternalError,
@@ -74,6 +73,8 @@ function errorOfReason(reason: Reason, { message, detail }: Failure): TrilithErr
     }
     case 'UnknownTable':
       return new UnknownTableError(detail!.unknown_table!.table);
+    case 'ConditionNotMet':
+      return new ConditionNotMetError(message, BigInt(detail!.condition_not_met?.current_version ?? 0));
     case 'CrossSlot':
       return new CrossSlotError();
     case 'Compacted': {

@@ -37,7 +37,6 @@ export type { CallOptions, Options } from './options.js';
 export type { Page, PageOptions } from './pages.js';
 export { slot } from './slot.js';
 export type {
-  BatchResult,
   Compare,
   CountOptions,
   IndexOptions,

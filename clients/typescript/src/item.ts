@@ -1,5 +1,4 @@
-import { isUtf8 } from 'node:buffer';
-
+import { jsonOf } from './json.js';
 import type { ItemMessage } from './messages.js';
 
 /** What a value is. It is stored with the item, and does not change how it is stored. */
@@ -25,7 +24,7 @@ export class Item {
     this.key = key;
     this.value = value;
     this.version = BigInt(version);
-    this.content = content.toLowerCase() as Content | Collection;
+    this.content = content.replace('CONTENT_KIND_', '').toLowerCase() as Content | Collection;
     this.ttlMs = ttl_ms === undefined ? undefined : Number(ttl_ms);
     this.size = Number(size);
   }
@@ -45,16 +44,6 @@ export class Item {
    * in `keyBase64` or `valueBase64`.
    */
   toJSON(): object {
-    const { key, value, version, content, ttlMs, size } = this;
-    const member = (name: string, bytes: Buffer) =>
-      isUtf8(bytes) ? { [name]: bytes.toString() } : { [`${name}Base64`]: bytes.toString('base64') };
-    return {
-      ...member('key', key),
-      ...member('value', value),
-      version: String(version),
-      content,
-      ttlMs,
-      size,
-    };
+    return jsonOf(this);
   }
 }

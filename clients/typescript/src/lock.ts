@@ -5,17 +5,22 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Attempts, MAX_TIMER_MS } from './attempts.js';
 import { type Bytes, toBuffer } from './bytes.js';
 import {
+  ConditionNotMetError,
   DeadlineExceededError,
   InvalidArgumentError,
   OutcomeUnknownError,
   TrilithError,
   UnavailableError,
 } from './errors.js';
-import { methods, unlessEmpty } from './messages.js';
+import { jsonOf, serializable } from './json.js';
+import { type SequenceMessage, methods, unlessEmpty } from './messages.js';
+import { conditionError } from './operation.js';
 import type { CallOptions } from './options.js';
 import { backoffMs } from './retry.js';
 import type { Table } from './table.js';
 
+/** It is JSON, because a table may allow nothing else. */
+const DEFAULT_VALUE = '{}';
 const DEFAULT_TTL_MS = 10_000;
 /** A shorter TTL would not outlast the election of another leader. */
 const MIN_TTL_MS = 1_000;
@@ -26,7 +31,7 @@ const AWAIT_DELETION_MS = 500;
 export interface LockOptions extends CallOptions {
   /** How long the lock outlasts a holder that has failed. At least 1 second. Default: 10 seconds. */
   ttlMs?: number;
-  /** The value of the key, such as the name of the holder. Default: empty. */
+  /** The value of the key, such as the name of the holder. Default: `{}`. */
   value?: Bytes;
 }
 
@@ -69,7 +74,12 @@ export class Lock {
 
   /** The compare for a transaction that must be applied only while this holder has the lock. */
   get guard(): { key: Buffer; version: bigint } {
-    return { key: this.key, version: this.token };
+    return serializable({ key: this.key, version: this.token });
+  }
+
+  /** The form for `JSON.stringify`. */
+  toJSON(): object {
+    return jsonOf({ key: this.key, token: this.token });
   }
 
   /** Stops the renewal and deletes the key. Returns whether this call has deleted it. */
@@ -133,7 +143,7 @@ export class Lock {
 
 /** Acquires a lock. Returns null if another client still holds it after `waitMs`. */
 export async function acquire(table: Table, name: Bytes, options: TryLockOptions): Promise<Lock | null> {
-  const { value = '', waitMs = 0, deadlineMs = table.core.settings.deadlineMs, signal } = options;
+  const { value = DEFAULT_VALUE, waitMs = 0, deadlineMs = table.core.settings.deadlineMs, signal } = options;
   const ttlMs = Math.round(options.ttlMs ?? DEFAULT_TTL_MS);
   if (ttlMs < MIN_TTL_MS) throw new InvalidArgumentError('the TTL of a lock must be at least 1 second');
   const key = Buffer.from(toBuffer(name));
@@ -210,14 +220,15 @@ async function renew(table: Table, key: Buffer, token: bigint, ttlMs: number, op
   // A node that hangs must leave time for another one.
   const attemptTimeoutMs = Math.min(core.settings.attemptTimeoutMs, ttlMs / 3);
   const attempts = new Attempts(core, 'sequenced', { ...options, attemptTimeoutMs }, { table: name, key });
-  const { applied } = await attempts.unary(methods.modify, (retry) => ({
+  const message = (sequence?: SequenceMessage) => ({
     table: name,
     key: unlessEmpty(key),
     renew: { lifetime: { ttl_ms: ttlMs }, keep_version: true },
     condition: { version: String(token) },
-    retry,
-  }));
-  return applied;
+    sequence,
+  });
+  const response = await attempts.unary(methods.modify, message).catch(conditionError);
+  return !(response instanceof ConditionNotMetError);
 }
 
 /** An overloaded node is unavailable too. */

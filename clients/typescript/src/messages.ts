@@ -1,7 +1,8 @@
 // The messages of the protocol, as far as this client uses them, and its methods. Their descriptors are
 // embedded, so there is no generated code.
 //
-// In requests a field with its default value must be `undefined`: otherwise it would be sent.
+// In requests a field with its default value must be `undefined`: otherwise it would be sent. In a `oneof`,
+// such as `exists: false`, that is intended.
 
 import {
   type MessageTypeDefinition,
@@ -62,21 +63,21 @@ export function ttlMessage(ttlMs: number | undefined): number | undefined {
   return ttlMs === undefined ? undefined : Math.max(1, Math.round(ttlMs));
 }
 
+/** The highest limit that nodes allow for the keys and values in the response to a batch or transaction. */
+export const MAX_READ_BYTES = 16 * 1024 * 1024;
+
 /** A 64-bit integer. */
 type Long = string;
 
 export interface ConditionMessage {
-  absent?: boolean;
   exists?: boolean;
   version?: Long;
 }
 
-export type ContentMessage = 'BYTES' | 'TEXT' | 'JSON';
-
 /** Identifies a write, so that it is applied only once even if it is sent several times. */
-export interface RetryMessage {
-  client: Buffer;
-  sequence: number;
+export interface SequenceMessage {
+  client_id: Buffer;
+  number: number;
   lowest_unacknowledged: number;
   attempt: number;
   age_ms: number;
@@ -86,7 +87,7 @@ export interface ItemMessage {
   key: Buffer;
   value: Buffer;
   version: Long;
-  content: ContentMessage | 'HASH' | 'LIST' | 'SET' | 'SORTED_SET' | 'STREAM';
+  content: `CONTENT_KIND_${string}`;
   ttl_ms?: Long;
   size: Long;
 }
@@ -111,23 +112,21 @@ export interface PutRequest extends KeyRequest {
   value?: Buffer | undefined;
   condition?: ConditionMessage | undefined;
   ttl_ms?: number | undefined;
-  content?: ContentMessage | undefined;
-  retry?: RetryMessage | undefined;
+  content?: `CONTENT_KIND_${string}` | undefined;
+  sequence?: SequenceMessage | undefined;
 }
 
 export interface PutResponse {
-  applied: boolean;
   version: Long;
 }
 
 export interface DeleteRequest extends KeyRequest {
   condition?: ConditionMessage | undefined;
-  retry?: RetryMessage | undefined;
+  sequence?: SequenceMessage | undefined;
 }
 
 export interface DeleteResponse {
   deleted: boolean;
-  version: Long;
 }
 
 export interface ExistsRequest extends KeyRequest {
@@ -144,11 +143,10 @@ export interface ModifyRequest extends KeyRequest {
   merge_patch?: Buffer;
   json_patch?: Buffer;
   condition?: ConditionMessage | undefined;
-  retry?: RetryMessage | undefined;
+  sequence?: SequenceMessage | undefined;
 }
 
 export interface ModifyResponse {
-  applied: boolean;
   version: Long;
   number: Long;
 }
@@ -176,17 +174,16 @@ export interface BatchRequest {
   table: string;
   operations: OperationMessage[];
   atomic?: boolean | undefined;
-  retry?: RetryMessage | undefined;
+  max_read_bytes: number;
+  sequence?: SequenceMessage | undefined;
 }
 
 export interface BatchResponse {
   results: ResultMessage[];
-  applied: boolean;
 }
 
 export interface CompareMessage {
   key?: Buffer | undefined;
-  absent?: boolean;
   exists?: boolean;
   version_equals?: Long;
   version_below?: Long;
@@ -199,7 +196,9 @@ export interface TxnRequest {
   compares: CompareMessage[];
   then: OperationMessage[];
   otherwise: OperationMessage[];
-  retry?: RetryMessage | undefined;
+  /** Only in the outer request. */
+  max_read_bytes?: number;
+  sequence?: SequenceMessage | undefined;
 }
 
 export interface TxnResponse {
@@ -210,7 +209,7 @@ export interface TxnResponse {
 export interface CommandRequest {
   table: string;
   arguments: Buffer[];
-  retry?: RetryMessage | undefined;
+  sequence?: SequenceMessage | undefined;
 }
 
 export interface CommandResponse {
@@ -250,10 +249,10 @@ export interface ScanRequest extends PageRequest {
 export interface QueryRequest extends PageRequest {
   index: string;
   equals?: string;
-  in?: { values: readonly string[] };
+  any_of?: { values: readonly string[] };
   prefix?: string;
-  range?: { from?: string | undefined; to?: string | undefined };
-  missing?: boolean;
+  range?: { start?: string | undefined; end?: string | undefined };
+  missing?: Record<string, never>;
   count?: boolean;
 }
 
@@ -281,7 +280,7 @@ export interface WatchRequest {
 }
 
 export interface EventMessage {
-  kind: 'PUT' | 'DELETE' | 'EXPIRE' | 'CLEAR' | 'ITEM';
+  kind: 'KIND_PUT' | 'KIND_DELETE' | 'KIND_EXPIRE' | 'KIND_CLEAR' | 'KIND_ITEM';
   key: Buffer;
   item: ItemMessage | null;
   before: ItemMessage | null;
@@ -305,7 +304,10 @@ export interface MapResponse {
 export interface CreateTableRequest {
   name: string;
   partitions?: number | undefined;
-  options: { default_ttl_ms?: number | undefined; values?: { constraint: 'JSON_ONLY' } | undefined };
+  options: {
+    default_ttl_ms?: number | undefined;
+    values?: { constraint: 'CONSTRAINT_JSON_ONLY' } | undefined;
+  };
   wait: boolean;
 }
 
@@ -331,6 +333,7 @@ export interface ErrorDetail {
   failed_operation?: string;
   not_leader?: { leader_node: Buffer; leader_address: string };
   over_limit?: { what: string | number; limit: Long; actual: Long };
+  condition_not_met?: { current_version: Long };
   outcome_unknown?: { why: string };
   unknown_table?: { table: string };
   compacted?: { partition: Long; requested: Long; oldest: Long };

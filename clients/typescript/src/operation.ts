@@ -1,16 +1,19 @@
 // Operations as values, for batches and transactions, and their results.
 
 import { type Bytes, toBuffer } from './bytes.js';
-import { InvalidArgumentError, type TrilithError } from './errors.js';
+import { ConditionNotMetError, InvalidArgumentError, type TrilithError } from './errors.js';
+import { errorOf } from './failure.js';
 import { type Content, Item } from './item.js';
+import { serializable } from './json.js';
 import {
   type ConditionMessage,
-  type ContentMessage,
+  type DeleteResponse,
   type GetRequest,
   type ModifyRequest,
   type ModifyResponse,
   type OperationMessage,
   type PutRequest,
+  type PutResponse,
   type ResultMessage,
   type TxnRequest,
   type TxnResponse,
@@ -19,8 +22,11 @@ import {
   unlessEmpty,
 } from './messages.js';
 
-/** The condition of a write: the key must not exist, must exist, or must have this version. */
-export type Condition = { absent: true } | { exists: true } | { version: bigint };
+/**
+ * The condition of a write: the key must not exist, must exist, or must have this version. A version can also
+ * be the text that `JSON.stringify` writes.
+ */
+export type Condition = { absent: true } | { exists: true } | { version: bigint | string };
 
 export interface GetOptions {
   /** Read from any replica. The item may be out of date. */
@@ -111,7 +117,7 @@ export interface EncodedOperation {
   isWrite: boolean;
   /** The approximate size in a request. */
   size: number;
-  /** Converts the result, unless it is a failure. */
+  /** Converts the result. The only failure that it may have is a condition that does not hold. */
   resultOf: (result: ResultMessage) => ResultOf<Operation>;
 }
 
@@ -126,7 +132,8 @@ export function encode(operation: Operation): EncodedOperation {
   }
   if ('delete' in operation) {
     const request = { key: unlessEmpty(operation.delete), condition: conditionMessage(operation.if) };
-    return encoded(operation.delete, { delete: request }, (result) => deleteResult(result.delete!));
+    const resultOf = (result: ResultMessage) => deleteResult(result.delete ?? conditionErrorIn(result));
+    return encoded(operation.delete, { delete: request }, resultOf);
   }
   if ('putJson' in operation) {
     const { putJson: put, value, ...options } = operation;
@@ -134,16 +141,28 @@ export function encode(operation: Operation): EncodedOperation {
   }
   if ('put' in operation) {
     const put = putMessage(operation.put, operation.value, operation);
-    return encoded(operation.put, { put }, ({ put }) => putResult(put!), put.value);
+    const resultOf = (result: ResultMessage) => putResult(result.put ?? conditionErrorIn(result));
+    return encoded(operation.put, { put }, resultOf, put.value);
   }
   if ('patch' in operation) {
     const modify = patchMessage(operation.patch, operation, operation.if);
-    const patch = modify.merge_patch ?? modify.json_patch;
-    return encoded(operation.patch, { modify }, ({ modify }) => putResult(modify!), patch);
+    const resultOf = (result: ResultMessage) => putResult(result.modify ?? conditionErrorIn(result));
+    return encoded(operation.patch, { modify }, resultOf, modify.merge_patch ?? modify.json_patch);
   }
   const { add: key, by = 1 } = operation;
-  const message = addMessage(key, by, operation);
-  return encoded(key, message, ({ modify, txn }) => (txn ? addResultOfTxn(txn, by) : addResult(modify!)));
+  return encoded(key, addMessage(key, by, operation), (result) =>
+    result.txn ? addResultOfTxn(result.txn, by) : addResult(result.modify ?? conditionErrorIn(result)),
+  );
+}
+
+function conditionErrorIn({ failure }: ResultMessage): ConditionNotMetError {
+  return conditionError(errorOf(failure!));
+}
+
+/** For `catch`: returns the error of a condition that does not hold, and throws any other one. */
+export function conditionError(error: unknown): ConditionNotMetError {
+  if (error instanceof ConditionNotMetError) return error;
+  throw error;
 }
 
 function encoded(
@@ -158,7 +177,9 @@ function encoded(
 }
 
 export function conditionMessage(condition: Condition | undefined): ConditionMessage | undefined {
-  return condition && 'version' in condition ? { version: String(condition.version) } : condition;
+  if (!condition) return undefined;
+  if ('version' in condition) return { version: String(condition.version) };
+  return { exists: 'exists' in condition };
 }
 
 export function getMessage(table: string | undefined, key: Bytes, options: GetOptions): GetRequest {
@@ -168,15 +189,13 @@ export function getMessage(table: string | undefined, key: Bytes, options: GetOp
 
 /** The fields of a put, except for the table. */
 export function putMessage(key: Bytes, value: Bytes, options: PutOptions): PutRequest {
+  const { content = 'bytes' } = options;
   return {
     key: unlessEmpty(key),
     value: unlessEmpty(value),
     condition: conditionMessage(options.if),
     ttl_ms: ttlMessage(options.ttlMs),
-    content:
-      options.content === 'bytes'
-        ? undefined
-        : (options.content?.toUpperCase() as ContentMessage | undefined),
+    content: content === 'bytes' ? undefined : `CONTENT_KIND_${content.toUpperCase()}`,
   };
 }
 
@@ -196,22 +215,27 @@ export function addMessage(
   if (ttlMs === undefined) return { modify };
   if (condition) throw new InvalidArgumentError('an add with a TTL cannot have a condition');
   const then = [{ put: putMessage(key, modify.add, { ttlMs }) }];
-  return { txn: { compares: [{ key: modify.key, absent: true }], then, otherwise: [{ modify }] } };
+  return { txn: { compares: [{ key: modify.key, exists: false }], then, otherwise: [{ modify }] } };
 }
 
-export function putResult({ applied, version }: { applied: boolean; version: string }): PutResult {
-  return { applied, version: BigInt(version) };
+export function putResult(response: PutResponse | ConditionNotMetError): PutResult {
+  return response instanceof ConditionNotMetError
+    ? serializable({ applied: false, version: response.currentVersion })
+    : serializable({ applied: true, version: BigInt(response.version) });
 }
 
-export function deleteResult({ deleted, version }: { deleted: boolean; version: string }): DeleteResult {
-  return { deleted, version: BigInt(version) };
+export function deleteResult(response: DeleteResponse | ConditionNotMetError): DeleteResult {
+  return response instanceof ConditionNotMetError
+    ? serializable({ deleted: false, version: response.currentVersion })
+    : serializable({ deleted: response.deleted, version: 0n });
 }
 
-export function addResult(response: ModifyResponse): AddResult {
-  return { ...putResult(response), number: BigInt(response.number) };
+export function addResult(response: ModifyResponse | ConditionNotMetError): AddResult {
+  const number = response instanceof ConditionNotMetError ? 0n : BigInt(response.number);
+  return Object.assign(putResult(response), { number });
 }
 
 export function addResultOfTxn({ results }: TxnResponse, by: bigint | number): AddResult {
   const { put, modify } = results[0]!;
-  return put ? { ...putResult(put), number: BigInt(by) } : addResult(modify!);
+  return addResult(put ? { version: put.version, number: String(by) } : modify!);
 }

@@ -60,7 +60,7 @@ export class PartitionMap {
   private learn({ nodes, tables, partitions }: MapResponse) {
     const addresses = new Map<string, string>();
     for (const { node, state, addresses: own } of nodes) {
-      if (state !== 'REMOVED' && own?.grpc) addresses.set(node.toString('hex'), own.grpc);
+      if (state !== 'NODE_STATE_REMOVED' && own?.grpc) addresses.set(node.toString('hex'), own.grpc);
     }
     this.addresses = [...addresses.values()];
     this.leaders = new Map(tables.map(({ name, buckets }) => [name, new Array<string | undefined>(buckets)]));

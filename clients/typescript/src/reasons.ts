@@ -20,7 +20,7 @@ export const ROWS = {
   INDEX_NOT_READY: { verdict: 'rejected', error: 'FailedPrecondition' },
   SNAPSHOT_EXPIRED: { verdict: 'rejected', error: 'SnapshotExpired' },
   COMPACTED: { verdict: 'invalid', error: 'Compacted' },
-  CONDITION_NOT_MET: { verdict: 'rejected', error: 'ConditionNotMet' },
+  CONDITION_NOT_MET: { verdict: 'invalid', error: 'ConditionNotMet' },
   UNIQUE_VIOLATION: { verdict: 'rejected', error: 'UniqueViolation' },
   VIOLATES_CONSTRAINT: { verdict: 'rejected', error: 'Unsuitable' },
   WRONG_TYPE: { verdict: 'rejected', error: 'WrongType' },

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 
-import type { RetryMessage } from './messages.js';
+import type { SequenceMessage } from './messages.js';
 
 /** A partition stores this many responses for each client id. */
 const MAX_SESSION_RESPONSES = 1024;
@@ -58,11 +58,11 @@ class Session {
   }
 
   /** The metadata of the next attempt at a write. */
-  retry(sequence: number, ambiguousAttempts: number, ageMs: number): RetryMessage {
+  message(sequence: number, ambiguousAttempts: number, ageMs: number): SequenceMessage {
     const [lowest = sequence] = this.inFlight;
     return {
-      client: this.client,
-      sequence,
+      client_id: this.client,
+      number: sequence,
       lowest_unacknowledged: lowest,
       attempt: ambiguousAttempts,
       age_ms: Math.floor(ageMs),

@@ -6,14 +6,14 @@ import { type Argument, type Reply, encodeArgument, guessKey, replyOf } from './
 import type { Core } from './core.js';
 import { Election } from './election.js';
 import { CommandError, InternalError, InvalidArgumentError, TrilithError } from './errors.js';
-import { errorOf } from './failure.js';
 import { Item } from './item.js';
 import { type Lock, type LockOptions, type TryLockOptions, acquire } from './lock.js';
 import {
   type CompareMessage,
+  MAX_READ_BYTES,
   type ModifyRequest,
   type QueryRequest,
-  type RetryMessage,
+  type SequenceMessage,
   methods,
   unlessDefault,
   unlessEmpty,
@@ -34,6 +34,7 @@ import {
   addMessage,
   addResult,
   addResultOfTxn,
+  conditionError,
   conditionMessage,
   deleteResult,
   encode,
@@ -47,19 +48,12 @@ import { type Page, type PageOptions, firstPage, itemsOf, pages } from './pages.
 import type { Effect } from './retry.js';
 import { Watch, type WatchOptions } from './watch.js';
 
-export interface BatchResult<O extends readonly Operation[]> {
-  /** False if the batch was atomic and a condition did not hold. Nothing was written then. */
-  applied: boolean;
-  /** One result for each operation, in their order: a value or an error. */
-  results: ResultsOf<O>;
-}
-
 /**
  * A condition on a key: it does not exist, exists, has this version, a lower version or this value, or its
  * JSON value matches a filter such as `$.balance >= 10`.
  */
 export type Compare = { key: Bytes } & (
-  Condition | { versionBelow: bigint } | { value: Bytes } | { matches: string }
+  Condition | { versionBelow: bigint | string } | { value: Bytes } | { matches: string }
 );
 
 /**
@@ -139,12 +133,13 @@ export class Table {
     check.bytes(key, 'key');
     check.bytes(value, 'value');
     check.putOptions(options, 'options');
-    const message = (retry?: RetryMessage) => ({
+    const message = (sequence?: SequenceMessage) => ({
       table: this.name,
       ...putMessage(key, value, options),
-      retry,
+      sequence,
     });
-    return putResult(await this.attempts(key, 'sequenced', options).unary(methods.put, message));
+    const response = this.attempts(key, 'sequenced', options).unary(methods.put, message);
+    return putResult(await response.catch(conditionError));
   }
 
   /** Writes a value as JSON. `json()` of the item returns it again. */
@@ -159,8 +154,9 @@ export class Table {
     check.bytes(key, 'key');
     check.conditionOptions(options, 'options');
     const condition = conditionMessage(options.if);
-    const message = (retry?: RetryMessage) => ({ ...this.keyMessage(key), condition, retry });
-    return deleteResult(await this.attempts(key, 'sequenced', options).unary(methods.delete, message));
+    const message = (sequence?: SequenceMessage) => ({ ...this.keyMessage(key), condition, sequence });
+    const response = this.attempts(key, 'sequenced', options).unary(methods.delete, message);
+    return deleteResult(await response.catch(conditionError));
   }
 
   /**
@@ -174,7 +170,7 @@ export class Table {
     let deleted = 0;
     for await (const { items } of this.scanPages({ ...options, prefix, keysOnly: true })) {
       const deletes = items.map(({ key }) => ({ delete: key }));
-      for (const result of (await this.batch(deletes, options)).results) {
+      for (const result of await this.batch(deletes, options)) {
         if (result instanceof TrilithError) throw result;
         if (result.deleted) deleted += 1;
       }
@@ -197,7 +193,7 @@ export class Table {
     check.writeOptions(options, 'options');
     const request = addMessage(key, by, options);
     if ('modify' in request) return addResult(await this.modify(key, request.modify, options));
-    const message = (retry?: RetryMessage) => ({ table: this.name, ...request.txn, retry });
+    const message = (sequence?: SequenceMessage) => ({ table: this.name, ...request.txn, sequence });
     return addResultOfTxn(await this.attempts(key, 'sequenced', options).unary(methods.txn, message), by);
   }
 
@@ -210,35 +206,32 @@ export class Table {
   }
 
   /**
-   * Runs many operations. The list may have any length, and operations on the same key keep their order. With
-   * `atomic`, all of them are run or none, and all keys must be in one slot, unless the table allows any
-   * keys.
+   * Runs many operations, and returns a value or an error for each. The list may have any length, and
+   * operations on the same key keep their order. With `atomic`, the batch fails like a transaction instead,
+   * and all keys must be in one slot, unless the table allows any keys.
    */
-  async batch<const O extends readonly Operation[]>(
+  async batch<const O extends readonly Operation[], Atomic extends boolean = false>(
     operations: O,
-    options: { atomic?: boolean } & CallOptions = {},
-  ): Promise<BatchResult<O>> {
+    options: { atomic?: Atomic } & CallOptions = {},
+  ): Promise<ResultsOf<O, Atomic extends true ? never : TrilithError>> {
     check.operations(operations, 'operations');
     check.batchOptions(options, 'options');
     const encoded = operations.map(encode);
     if (!options.atomic) {
-      const results = await runBatch(this.core, this.name, encoded, options);
-      return { applied: true, results: results as ResultsOf<O> };
+      return (await runBatch(this.core, this.name, encoded, options)) as ResultsOf<O, never>;
     }
     if (encoded.some(({ message }) => 'txn' in message)) {
       throw new InvalidArgumentError('an add with a TTL cannot be in an atomic batch: use a transaction');
     }
     const attempts = this.attempts(encoded[0]?.key, effectOf(encoded), options);
-    const response = await attempts.unary(methods.batch, (retry) => ({
+    const response = await attempts.unary(methods.batch, (sequence) => ({
       table: this.name,
       operations: encoded.map(({ message }) => message),
       atomic: true,
-      retry,
+      max_read_bytes: MAX_READ_BYTES,
+      sequence,
     }));
-    const results = response.results.map((result, index) =>
-      result.failure ? errorOf(result.failure) : encoded[index]!.resultOf(result),
-    );
-    return { applied: response.applied, results: results as ResultsOf<O> };
+    return response.results.map((result, index) => encoded[index]!.resultOf(result)) as ResultsOf<O, never>;
   }
 
   /**
@@ -260,8 +253,9 @@ export class Table {
       compares: compares.map(compareMessage),
       then: then.map(({ message }) => message),
       otherwise: otherwise.map(({ message }) => message),
+      max_read_bytes: MAX_READ_BYTES,
     };
-    const response = await attempts.unary(methods.txn, (retry) => ({ ...request, retry }));
+    const response = await attempts.unary(methods.txn, (sequence) => ({ ...request, sequence }));
     const run = response.succeeded ? then : otherwise;
     const results = response.results.map((result, index) => run[index]!.resultOf(result));
     return { succeeded: response.succeeded, results } as TxnResult<Then, Else>;
@@ -277,7 +271,7 @@ export class Table {
     const words = command.map(encodeArgument);
     // The client does not know which commands write.
     const attempts = this.attempts(guessKey(words), 'sequenced', options);
-    const message = (retry?: RetryMessage) => ({ table: this.name, arguments: words, retry });
+    const message = (sequence?: SequenceMessage) => ({ table: this.name, arguments: words, sequence });
     const reply = replyOf((await attempts.unary(methods.command, message)).reply);
     if (reply instanceof CommandError) throw reply;
     return reply;
@@ -349,7 +343,8 @@ export class Table {
     check.text(name, 'name');
     check.text(path, 'path');
     check.indexOptions(options, 'options');
-    const type = options.type === 'string' ? undefined : options.type?.toUpperCase();
+    const kind = options.type ?? 'string';
+    const type = kind === 'string' ? undefined : `INDEX_TYPE_${kind.toUpperCase()}`;
     const index = { name, path, type, unique: unlessDefault(options.unique) };
     const message = () => ({ name: this.name, add_indexes: [index] });
     await this.attempts(undefined, 'idempotent', options).unary(methods.alterTable, message);
@@ -384,16 +379,16 @@ export class Table {
       table: this.name,
       index,
       ...(equals !== undefined && { equals }),
-      ...(values && { in: { values } }),
+      ...(values && { any_of: { values } }),
       ...(prefix !== undefined && { prefix }),
-      ...((from !== undefined || to !== undefined) && { range: { from, to } }),
-      ...(missing && { missing }),
+      ...((from !== undefined || to !== undefined) && { range: { start: from, end: to } }),
+      ...(missing && { missing: {} }),
     };
   }
 
   private async modify(key: Bytes, request: ModifyRequest, options: CallOptions) {
-    const message = (retry?: RetryMessage) => ({ table: this.name, ...request, retry });
-    return this.attempts(key, 'sequenced', options).unary(methods.modify, message);
+    const message = (sequence?: SequenceMessage) => ({ table: this.name, ...request, sequence });
+    return this.attempts(key, 'sequenced', options).unary(methods.modify, message).catch(conditionError);
   }
 
   private keyMessage(key: Bytes) {
@@ -416,5 +411,5 @@ function compareMessage(compare: Compare): CompareMessage {
   if ('versionBelow' in compare) return { key, version_below: String(compare.versionBelow) };
   if ('matches' in compare) return { key, matches: compare.matches };
   if ('value' in compare) return { key, value_equals: toBuffer(compare.value) };
-  return 'absent' in compare ? { key, absent: true } : { key, exists: true };
+  return { key, exists: 'exists' in compare };
 }

@@ -4,6 +4,7 @@ import type { ResponseStream } from './connection.js';
 import type { Core } from './core.js';
 import { CompactedError } from './errors.js';
 import { Item } from './item.js';
+import { serializable } from './json.js';
 import {
   type EventMessage,
   type WatchRequest,
@@ -28,7 +29,7 @@ export interface WatchOptions extends CallOptions {
   start?: Bytes;
   /** Watch only keys before this one. */
   end?: Bytes;
-  /** Return all current items first, then their changes. */
+  /** Without a token: return all current items first, then their changes. */
   withItems?: boolean;
   /** Return items without their values. */
   keysOnly?: boolean;
@@ -84,7 +85,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     private readonly table: string,
     private readonly options: WatchOptions,
   ) {
-    this.needsItems = options.withItems ?? false;
+    this.needsItems = Boolean(options.withItems) && !options.token?.length;
     this.position = this.token = options.token && toBuffer(options.token);
   }
 
@@ -104,7 +105,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
       for (;;) {
         const response = await (this.first ?? this.next());
         this.first = undefined;
-        const events = response.events.map(eventOf);
+        const events = response.events.map(eventOf).map(serializable);
         if (this.hasRestarted) events.unshift({ kind: 'restart' });
         if (response.items_sent) events.push({ kind: 'synced' });
         this.hasRestarted = false;
@@ -184,13 +185,13 @@ export class Watch implements AsyncIterable<WatchEvent> {
 function eventOf({ kind, key, item, before, revision, first_slot, last_slot }: EventMessage): WatchEvent {
   const common = { key, revision: BigInt(revision), before: before ? new Item(before) : undefined };
   switch (kind) {
-    case 'PUT':
-    case 'ITEM':
-      return { kind: kind === 'PUT' ? 'put' : 'item', ...common, item: new Item(item!) };
-    case 'DELETE':
-    case 'EXPIRE':
-      return { kind: kind === 'DELETE' ? 'delete' : 'expire', ...common };
-    case 'CLEAR':
+    case 'KIND_PUT':
+    case 'KIND_ITEM':
+      return { kind: kind === 'KIND_PUT' ? 'put' : 'item', ...common, item: new Item(item!) };
+    case 'KIND_DELETE':
+    case 'KIND_EXPIRE':
+      return { kind: kind === 'KIND_DELETE' ? 'delete' : 'expire', ...common };
+    case 'KIND_CLEAR':
       return { kind: 'clear', firstSlot: first_slot, lastSlot: last_slot };
   }
 }

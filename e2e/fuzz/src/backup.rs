@@ -11,7 +11,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use placement::ClusterId;
 use prost::Message as _;
-use proto::v1::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
+use proto::internal::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
 
 const HEADER: [u8; 26] = *b"TRILITHB\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 

@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use placement::{Bucket, BucketCount, BucketRange, ClusterId, TableId};
-use proto::v1::{IndexPosition, QueryRequest, ScanRequest};
+use proto::internal::IndexPosition;
+use proto::v1::{QueryRequest, ScanRequest};
 use state_machine::watch::resume_token::{self, RangePosition};
 use storage_node::router::cursor::{self, CursorPosition};
 

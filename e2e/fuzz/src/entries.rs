@@ -8,7 +8,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use placement::{Bucket, BucketCount, BucketRange, PartitionId, TableId};
 use prost::Message as _;
-use proto::v1::AppendRequest;
+use proto::internal::AppendRequest;
 use state_machine::LogPosition;
 use state_machine::engine::{StateEngine, StateView};
 use state_machine::keys::KeyRange;

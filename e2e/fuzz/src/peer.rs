@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use prost::Message as _;
-use proto::v1::Frame;
-use proto::v1::message::Body;
+use proto::internal::Frame;
+use proto::internal::message::Body;
 use storage_node::raft::network::wire::{self, BadMessage};
 
 pub fn run(bytes: &[u8]) {

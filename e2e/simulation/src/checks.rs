@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use placement::{BucketCount, NodeState, ReplicaId, TableId};
-use proto::v1::{BucketRun, GroupReport};
+use proto::internal::{BucketRun, GroupReport};
 use state_machine::engine::StateView;
 use state_machine::item::StoredItem;
 use state_machine::keys;

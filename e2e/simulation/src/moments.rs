@@ -6,9 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use placement::NodeId;
-use proto::v1::{
-    BucketRun, Failure, HoldWritesRequest, HoldWritesResponse, PinStateRequest, PinStateResponse,
-};
+use proto::internal::{BucketRun, HoldWritesRequest, HoldWritesResponse, PinStateRequest, PinStateResponse};
+use proto::v1::Failure;
 use storage_node::control::node_calls::NodeCalls;
 use storage_node::seams::runtime::{random_between, random_uuid};
 

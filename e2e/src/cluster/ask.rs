@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use placement::{BucketCount, NodeId, TableName};
+use proto::internal::peer_client::PeerClient;
+use proto::internal::{GroupReport, GroupStatusRequest};
 use proto::v1::admin_client::AdminClient;
 use proto::v1::kv_client::KvClient;
-use proto::v1::peer_client::PeerClient;
 use proto::v1::{
-    DrainNodeRequest, GroupReport, GroupStatusRequest, MapRequest, NodeEntry, NodeState, ScrubRequest,
-    ScrubStatus, StatusRequest, StatusResponse,
+    DrainNodeRequest, MapRequest, NodeEntry, NodeState, ScrubRequest, ScrubStatus, StatusRequest,
+    StatusResponse,
 };
 use rustix::process::Pid;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -71,7 +72,11 @@ impl Cluster {
     pub async fn drain(&self, node: &str) -> anyhow::Result<()> {
         let admin = self.client()?.admin();
         until("the node is drained", async || {
-            let response = admin.drain_node(DrainNodeRequest { node: node.to_owned() }).await?;
+            let response = admin
+                .drain_node(DrainNodeRequest { node: node.to_owned() })
+                .await?
+                .status
+                .unwrap_or_default();
             let state = response.node.as_ref().map_or(NodeState::Serving, NodeEntry::state);
             ensure!(
                 state == NodeState::Drained && response.replicas_left == 0 && response.leaders_left == 0,

@@ -41,7 +41,7 @@ pub struct IndexCount {
     pub loaded: u64,
 }
 
-/// Writes items. A batch with an unknown outcome is written again.
+/// Writes items. A batch with an unknown results is written again.
 pub async fn load(client: &Client, load: &Load) -> anyhow::Result<()> {
     let table = client.table(&load.table);
     let batches = (0..load.items).step_by(BATCH_ITEMS as usize);
@@ -59,8 +59,8 @@ async fn write(table: &Table, first: u64, end: u64) -> anyhow::Result<()> {
             );
             Operation::put(format!("person-{number:09}"), value, PutOptions::default())
         });
-        let outcome = table.batch(puts.collect()).await;
-        let failed = outcome.results.into_iter().find_map(Result::err);
+        let results = table.batch(puts.collect()).await;
+        let failed = results.into_iter().find_map(Result::err);
         match failed {
             None => return Ok(()),
             Some(Error::OutcomeUnknown(_) | Error::Unavailable(_) | Error::DeadlineExceeded(_)) => {}

@@ -188,11 +188,11 @@ async fn planned_moves(state: &ServerState) -> anyhow::Result<usize> {
 fn node_report(node: &NodeStatus) -> NodeReport {
     let entry = node.entry.clone().unwrap_or_default();
     let load = node.load.unwrap_or_default();
-    let state = NodeState::try_from(entry.state).map_or("UNKNOWN", |state| state.as_str_name());
+    let state = NodeState::try_from(entry.state).map_or("unknown".to_owned(), NodeState::name);
     NodeReport {
         id: format_id(&entry.node),
         name: entry.name,
-        state: state.to_owned(),
+        state,
         alive: node.alive,
         version: node.version.clone(),
         supports_version: entry.supports_version,
@@ -209,7 +209,7 @@ fn move_report(status: &MoveStatus) -> MoveReport {
     MoveReport {
         id: status.id,
         moves_replica: !matches!(kind, Some(Kind::Transfer(_))),
-        stage: status.stage().as_str_name().to_owned(),
+        stage: status.stage().name(),
         line: status.line.clone(),
     }
 }

@@ -77,7 +77,7 @@ async fn await_three_nodes(
         for pod in pods {
             let node = cluster.node(&pod.name_any()).context("a pod has no node")?;
             let has_all = cluster.partitions.iter().all(|partition| partition.nodes.contains(&node.id));
-            ensure!(node.alive && node.state == "SERVING" && has_all, "a node lacks replicas: {node:?}");
+            ensure!(node.alive && node.state == "serving" && has_all, "a node lacks replicas: {node:?}");
         }
         ensure!(cluster.under_replicated == 0, "{} partitions lack replicas", cluster.under_replicated);
         Ok(())

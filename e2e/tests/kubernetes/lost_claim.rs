@@ -50,7 +50,7 @@ pub async fn await_successor(
         let nodes: Vec<_> = cluster.nodes.iter().filter(|node| node.state != "REMOVED").collect();
         ensure!(nodes.len() == 3 && nodes.iter().all(|node| node.id != old), "the nodes are {nodes:?}");
         let fresh = cluster.node(pod).context("no node has this name")?;
-        ensure!(fresh.alive && fresh.state == "SERVING", "the new node is {fresh:?}");
+        ensure!(fresh.alive && fresh.state == "serving", "the new node is {fresh:?}");
         // With three nodes and three replicas, each node holds a replica of every partition.
         let held = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&fresh.id)).count();
         let all = cluster.partitions.len();

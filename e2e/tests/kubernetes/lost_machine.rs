@@ -45,7 +45,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         let new = cluster.nodes.iter().find(|node| node.host == machine && node.id != lost.id);
         let new = new.with_context(|| format!("the nodes are {:?}", cluster.nodes))?;
         let held = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&new.id)).count();
-        ensure!(new.alive && new.state == "SERVING" && held > 0, "the node is not used: {new:?}");
+        ensure!(new.alive && new.state == "serving" && held > 0, "the node is not used: {new:?}");
         Ok((new.name.clone(), held))
     })
     .await?;

@@ -71,7 +71,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 async fn choose_zone(stage: &Stage, checker: &WorkloadChecker) -> anyhow::Result<[NodeReport; 2]> {
     let stable = stage.kube.stable_machine()?;
     let mut nodes = checker.cluster().await?.nodes;
-    nodes.retain(|node| node.state == "SERVING");
+    nodes.retain(|node| node.state == "serving");
     nodes.sort_by_key(|node| (node.zone.clone(), node.host.clone()));
     let zones = nodes.chunk_by(|one, other| one.zone == other.zone);
     let mut pairs = zones.filter_map(|zone| <&[NodeReport; 2]>::try_from(zone).ok());

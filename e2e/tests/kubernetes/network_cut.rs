@@ -52,7 +52,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         let cluster = checker.cluster().await?;
         let back = cluster.node(&name).context("the node is missing")?;
         ensure!(
-            back.alive && back.state == "SERVING" && cluster.under_replicated == 0,
+            back.alive && back.state == "serving" && cluster.under_replicated == 0,
             "the node is {back:?}"
         );
         Ok(())

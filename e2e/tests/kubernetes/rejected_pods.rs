@@ -89,7 +89,7 @@ async fn rejected_claim(stage: &Stage, checker: &WorkloadChecker) -> anyhow::Res
     await_rejection(stage, "exceeded quota: volumes").await?;
     until_every("the fourth node has joined", POLL_INTERVAL, async || {
         let nodes = checker.cluster().await?.nodes;
-        let serving = nodes.iter().filter(|node| node.alive && node.state == "SERVING").count();
+        let serving = nodes.iter().filter(|node| node.alive && node.state == "serving").count();
         ensure!(serving == 4, "the nodes are {nodes:?}");
         Ok(())
     })

@@ -104,7 +104,7 @@ async fn cancel_scale_down(
     scale(stage, orders, 3).await?;
     let left = until_every("some replicas have moved away", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
-        let draining = cluster.nodes.iter().filter(|node| node.state == "DRAINING").count();
+        let draining = cluster.nodes.iter().filter(|node| node.state == "draining").count();
         let left = replicas_on(&cluster, &ADDED_NODES);
         ensure!(
             draining > 0 && left < held,
@@ -164,7 +164,7 @@ async fn await_claims_deleted(stage: &Stage) -> anyhow::Result<()> {
 fn replica_moves(before: &ClusterReport, after: &ClusterReport) -> usize {
     let newest = before.moves.iter().map(|order| order.id).max().unwrap_or_default();
     let later = after.moves.iter().filter(|order| order.id > newest && order.moves_replica);
-    later.filter(|order| order.stage == "DONE").count()
+    later.filter(|order| order.stage == "done").count()
 }
 
 /// The number of replicas on nodes that had no replica of the same partition before.
@@ -178,7 +178,7 @@ fn newly_placed(before: &ClusterReport, after: &ClusterReport) -> usize {
 }
 
 fn serving(cluster: &ClusterReport) -> Vec<&NodeReport> {
-    cluster.nodes.iter().filter(|node| node.state == "SERVING" && node.alive).collect()
+    cluster.nodes.iter().filter(|node| node.state == "serving" && node.alive).collect()
 }
 
 fn names(cluster: &ClusterReport) -> BTreeSet<&str> {

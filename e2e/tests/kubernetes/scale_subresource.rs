@@ -115,7 +115,7 @@ async fn idle_table(stage: &mut Stage) -> anyhow::Result<()> {
     let why = ("Progressing", "False", "Blocked", "a table has 3 replicas");
     stage.await_reason::<KVCluster>("archive", why).await?;
     let nodes = checker.cluster().await?.nodes;
-    ensure!(nodes.len() == 6 && nodes.iter().all(|node| node.state == "SERVING"), "the nodes are {nodes:?}");
+    ensure!(nodes.len() == 6 && nodes.iter().all(|node| node.state == "serving"), "the nodes are {nodes:?}");
 
     let began = Instant::now();
     stage.kubectl("scale kvc/archive --replicas=3").await?;

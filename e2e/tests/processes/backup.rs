@@ -78,7 +78,7 @@ async fn start_backup(admin: &Admin) -> anyhow::Result<String> {
 }
 
 async fn progress(admin: &Admin, id: &str) -> anyhow::Result<(JobStatus, BackupJob)> {
-    let response = admin.get_job(GetJobRequest { id: id.to_owned() }).await?;
+    let response = admin.get_job(GetJobRequest { id: id.to_owned() }).await?.status.unwrap_or_default();
     let job = response.job.clone().context("the response has no job")?;
     Ok((response, job))
 }

@@ -64,8 +64,8 @@ async fn a_batch_reads_large_values(cluster: &Cluster) -> anyhow::Result<()> {
     for key in 0..40_u8 {
         table.put(vec![key], value.clone(), PutOptions::default()).await?;
     }
-    let outcome = table.batch((0..40_u8).map(|key| Operation::get(vec![key])).collect()).await;
-    for (key, result) in outcome.results.into_iter().enumerate() {
+    let results = table.batch((0..40_u8).map(|key| Operation::get(vec![key])).collect()).await;
+    for (key, result) in results.into_iter().enumerate() {
         match result {
             Ok(OperationResult::Get(Some(item))) => {
                 ensure!(item.value.len() == value.len(), "key {key} is truncated");
@@ -88,7 +88,7 @@ async fn all_formats_preserve_items(
     let mut operations = Vec::new();
     for n in 0..2_000_u32 {
         let mut key = format!("{{{}}}, \"{n}\"\r\n", n % 50).into_bytes();
-        let mut value: Vec<u8> = b"\"quoted\", and\non two lines".to_vec();
+        let mut value: Vec<u8> = b"[\"quoted\", \"and\",\n\"on two lines\"]".to_vec();
         if n.is_multiple_of(3) {
             key.extend([0xff, 0]);
             value = (0..random.random_range(0..300)).map(|_| random.random()).collect();
@@ -296,7 +296,7 @@ fn start(cluster: &Cluster, folder: &Path, arguments: &[&str]) -> anyhow::Result
 }
 
 async fn write(client: &Client, table: &str, operations: Vec<Operation>) -> anyhow::Result<()> {
-    for result in client.table(table).batch(operations).await.results {
+    for result in client.table(table).batch(operations).await {
         result.with_context(|| format!("cannot write to {table}"))?;
     }
     Ok(())

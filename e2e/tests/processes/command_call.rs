@@ -5,7 +5,7 @@ use bytes::Bytes;
 use e2e::commands::trilith;
 use e2e::curl::curl;
 use e2e::{Cluster, ClusterOptions, Scenario};
-use proto::v1::{CommandRequest, Retry};
+use proto::v1::{CommandRequest, Sequence};
 use serde_json::json;
 use trilith_client::{Credentials, Error, Options, Reply};
 
@@ -24,9 +24,10 @@ async fn all_apis_run_commands_once_and_with_the_rights_of_their_user() -> anyho
     ensure!(matches!(table.command(["BLPOP", "l", "0"]).await, Err(Error::InvalidArgument(_))));
 
     let push = async |node: usize, element: &'static str, attempt: u32| {
-        let retry = Retry { client: vec![7; 16].into(), sequence: 1, attempt, ..Retry::default() };
+        let sequence =
+            Some(Sequence { client_id: vec![7; 16].into(), number: 1, attempt, ..Sequence::default() });
         let arguments = ["RPUSH", "l", element].map(Bytes::from).to_vec();
-        let request = CommandRequest { table: String::new(), arguments, retry: Some(retry) };
+        let request = CommandRequest { arguments, sequence, ..CommandRequest::default() };
         let mut kv = cluster.kv_at(node)?;
         anyhow::Ok(kv.command(request).await?.into_inner().reply.map(Reply::from))
     };

@@ -53,7 +53,7 @@ async fn table(cluster: &Cluster, name: &str) -> anyhow::Result<Table> {
 }
 
 async fn write(table: &Table, operations: Vec<Operation>) -> anyhow::Result<()> {
-    for result in table.batch(operations).await.results {
+    for result in table.batch(operations).await {
         result?;
     }
     Ok(())

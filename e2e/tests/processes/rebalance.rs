@@ -51,7 +51,8 @@ async fn nodes_can_be_added_and_removed_under_load() -> anyhow::Result<()> {
     ensure!(cluster.group_at(0, 0).await?.is_none(), "the drained node still votes in the meta group");
     scenario.log("the first node is drained, and holds no replica");
     cluster.stop(0).await?;
-    let removed = admin.remove_node(RemoveNodeRequest { node: "node-1".to_owned() }).await?;
+    let removed =
+        admin.remove_node(RemoveNodeRequest { node: "node-1".to_owned() }).await?.status.unwrap_or_default();
     ensure!(removed.replicas_left == 0 && removed.leaders_left == 0, "{removed:?}");
     // The drain does not plan the distribution of leaders. So leaders may still need to move, but
     // no replicas.

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use placement::{ClusterId, Move, NodeId, NodeState};
-use proto::convert;
-use proto::v1;
 use proto::v1::cluster_event::Kind as EventKind;
+use proto::{convert, v1};
 use trilith_client::{Admin, Client, Error, Options};
 
 use super::member::Member;
@@ -186,7 +185,10 @@ impl Connection {
     /// no effect, and for any other node in use it is rejected.
     pub async fn was_removed(&self, node: NodeId) -> Result<bool, Error> {
         match self.admin().remove_node(v1::RemoveNodeRequest { node: node.to_string() }).await {
-            Ok(response) => Ok(response.node.is_some_and(|node| node.state() == v1::NodeState::Removed)),
+            Ok(response) => Ok(response
+                .status
+                .and_then(|status| status.node)
+                .is_some_and(|node| node.state() == v1::NodeState::Removed)),
             Err(Error::NotFound(_) | Error::FailedPrecondition(_)) => Ok(false),
             Err(error) => Err(error),
         }

@@ -13,17 +13,19 @@ impl From<&Move> for v1::Move {
                 partition,
                 Kind::Replace(v1::ReplaceReplica {
                     replica: replica.0,
-                    from: node_bytes(from),
-                    to: node_bytes(to),
+                    from_node: node_bytes(from),
+                    to_node: node_bytes(to),
                 }),
             ),
-            Move::Add { partition, to } => (partition, Kind::Add(v1::AddReplica { to: node_bytes(to) })),
-            Move::Remove { partition, replica, from } => {
-                (partition, Kind::Remove(v1::RemoveReplica { replica: replica.0, from: node_bytes(from) }))
-            }
-            Move::TransferLeader { partition, from, to } => {
-                (partition, Kind::Transfer(v1::TransferLeader { from: node_bytes(from), to: node_bytes(to) }))
-            }
+            Move::Add { partition, to } => (partition, Kind::Add(v1::AddReplica { to_node: node_bytes(to) })),
+            Move::Remove { partition, replica, from } => (
+                partition,
+                Kind::Remove(v1::RemoveReplica { replica: replica.0, from_node: node_bytes(from) }),
+            ),
+            Move::TransferLeader { partition, from, to } => (
+                partition,
+                Kind::Transfer(v1::TransferLeader { from_node: node_bytes(from), to_node: node_bytes(to) }),
+            ),
         };
         Self { partition: partition.0, kind: Some(kind) }
     }
@@ -40,19 +42,19 @@ impl TryFrom<&v1::Move> for Move {
             Kind::Replace(replace) => Ok(Self::Replace {
                 partition,
                 replica: ReplicaId(replace.replica),
-                from: node_id(&replace.from)?,
-                to: node_id(&replace.to)?,
+                from: node_id(&replace.from_node)?,
+                to: node_id(&replace.to_node)?,
             }),
-            Kind::Add(add) => Ok(Self::Add { partition, to: node_id(&add.to)? }),
+            Kind::Add(add) => Ok(Self::Add { partition, to: node_id(&add.to_node)? }),
             Kind::Remove(remove) => Ok(Self::Remove {
                 partition,
                 replica: ReplicaId(remove.replica),
-                from: node_id(&remove.from)?,
+                from: node_id(&remove.from_node)?,
             }),
             Kind::Transfer(transfer) => Ok(Self::TransferLeader {
                 partition,
-                from: node_id(&transfer.from)?,
-                to: node_id(&transfer.to)?,
+                from: node_id(&transfer.from_node)?,
+                to: node_id(&transfer.to_node)?,
             }),
         }
     }

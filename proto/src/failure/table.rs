@@ -64,7 +64,7 @@ table! {
     NotSupported: "The node does not support the request",
         NotApplied, AfterChange, InvalidArgument,
         [Unimplemented, 501 "not-supported", Error("ERR"), "BAD_REQUEST"];
-    SequenceReused: "Another write has used the sequence number or the idempotency key",
+    SequenceReused: "Another write has used the sequence number or the request id",
         NotApplied, AfterChange, SequenceReused,
         [FailedPrecondition, 422 "idempotency-key-reused", Error("ERR"), "REFUSED"];
     Unauthenticated: "The credentials are missing, wrong or expired",
@@ -108,8 +108,8 @@ table! {
 
     // The stored or the new value does not allow the request.
     ConditionNotMet: "The condition is not met",
-        NotApplied, AfterChange, ConditionNotMet,
-        [FailedPrecondition, 412 "condition-not-met", Error("ERR"), "REFUSED"];
+        NotApplied, Never, ConditionNotMet,
+        [Aborted, 412 "condition-not-met", Error("ERR"), "REFUSED"];
     UniqueViolation: "Another key already has this value in a unique index",
         NotApplied, AfterChange, UniqueViolation,
         [AlreadyExists, 409 "not-unique", Error("ERR"), "REFUSED"];
@@ -179,7 +179,7 @@ table! {
         [Unavailable, 429 "write-queue-full", Wait, "TRY_AGAIN"];
     ForwardQueueFull: "The leader has too many forwarded operations in progress",
         NotApplied, Soon(50), Unavailable,
-        [ResourceExhausted, 429 "forward-queue-full", Wait, "TRY_AGAIN"];
+        [Unavailable, 429 "forward-queue-full", Wait, "TRY_AGAIN"];
     MemoryLimit: "The node holds too many large requests and responses",
         NotApplied, Soon(100), Unavailable,
         [Unavailable, 503 "memory-limit", Wait, "TRY_AGAIN"];
@@ -199,7 +199,7 @@ table! {
         [Unavailable, 503 "not-leader", Wait, "TRY_AGAIN"];
     WrongEpoch: "The partition map has changed",
         NotApplied, Redirect, Unavailable,
-        [Aborted, 503 "map-changed", Wait, "TRY_AGAIN"];
+        [Unavailable, 503 "map-changed", Wait, "TRY_AGAIN"];
     NoLeader: "No leader of the partition could be reached in time",
         NotApplied, Soon(200), Unavailable,
         [Unavailable, 503 "no-leader", Wait, "TRY_AGAIN"];
@@ -229,7 +229,7 @@ table! {
         [Unavailable, 503 "backup-not-ready", Wait, "TRY_AGAIN"];
     EarlierRequestFailed: "An earlier request of the pipeline was refused, or has an unknown outcome",
         NotApplied, Soon(20), Unavailable,
-        [Aborted, 503 "earlier-request-failed", Wait, "TRY_AGAIN"];
+        [Unavailable, 503 "earlier-request-failed", Wait, "TRY_AGAIN"];
 
     // The node has a fault.
     DataDamaged: "The stored data is damaged",
@@ -286,6 +286,19 @@ mod tests {
         for row in Reason::ALL.iter().map(|reason| reason.row()) {
             assert_eq!(row.redis == Redis::Wait, row.retry.is_transient(), "{row:?}");
             assert_eq!(row.redis == Redis::Close, row.outcome != Outcome::NotApplied, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn the_status_code_is_enough_for_stock_clients() {
+        for reason in Reason::ALL {
+            let Row { grpc, retry, .. } = reason.row();
+            let is_condition = matches!(reason, Reason::ConditionNotMet | Reason::Conflict);
+            assert_eq!(*grpc == Code::Aborted, is_condition, "{reason:?}");
+            // The service configs retry this code. They must not retry against a rate limit.
+            if matches!(retry, Retry::Redirect | Retry::Soon(_)) && *grpc != Code::Unavailable {
+                assert!(matches!(reason, Reason::RateLimit | Reason::RateQuota | Reason::DeadlineExceeded));
+            }
         }
     }
 

@@ -72,7 +72,7 @@ pub fn java_reasons() -> String {
 package dev.trilith;
 
 import dev.trilith.RetryPolicy.Verdict;
-import trilith.v1.Kv;
+import dev.trilith.v1.Failure;
 
 /** The cause of an error. */
 public enum Reason {{
@@ -92,7 +92,7 @@ public enum Reason {{
     }}
 
     /** Returns null if the failure is not from a node, or has a newer reason. */
-    static Reason of(Kv.Failure failure) {{
+    static Reason of(Failure failure) {{
         return switch (failure.getDetail().getReason()) {{
 {cases}            case REASON_UNSPECIFIED, UNRECOGNIZED -> null;
         }};

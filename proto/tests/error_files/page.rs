@@ -20,14 +20,15 @@ Programs must not read messages, which can change in any release.
 | API | where the reason is |
 |---|---|
 | [the five clients](../developing/clients.md) | `reason` of the error |
-| gRPC | `reason` of the `trilith.v1.ErrorDetail` in the status details, or in a `Failure` |
+| [gRPC](../developing/grpc.md#errors) | `reason` of the `google.rpc.ErrorInfo` in the status details, or of the `ErrorDetail` in a `Failure` |
 | [REST](rest.md) | `type` of the problem, after `/problems/` |
 | [Redis](redis.md), [text](text-lines.md) | only a [code](#codes), which several reasons share |
 
 ## Reasons
 
 "Applied" is about one attempt. If an earlier attempt had no response, a rejection does not prove
-that the write was not applied. The five clients then report `OUTCOME_UNKNOWN`.
+that the write was not applied. The five clients then report `OUTCOME_UNKNOWN`. A failed condition and
+a rolled back transaction hold for all attempts with the same sequence number or request id.
 
 | retry | meaning |
 |---|---|
@@ -35,11 +36,11 @@ that the write was not applied. The five clients then report `OUTCOME_UNKNOWN`.
 | after a change | Someone must change the request, the data, the settings or the cluster. |
 | a few times | Not all nodes learn of a change at once. |
 | at once | Transient. The details name the leader, or have the new partition map. |
-| soon | Transient. Wait for the delay in the error: `retry_after_ms`, or `Retry-After`. |
+| soon | Transient. Wait for the delay in the error: `RetryInfo`, or `Retry-After`. |
 | after the join | Transient, if the node is about to join a cluster. The five clients do not retry. |
 | later | The cause usually needs a person. The five clients retry until their deadline. |
-| if repeatable | Only reads, idempotent calls, and writes with a sequence number or an idempotency key. |
-| if sequenced | Only a write with a sequence number or an idempotency key, to learn its outcome. |
+| if repeatable | Only reads, idempotent calls, and writes with a sequence number, a request id or an idempotency key. |
+| if sequenced | Only a write with a sequence number, a request id or an idempotency key, to learn its outcome. |
 
 | reason | meaning | applied | retry |
 |---|---|---|---|

@@ -210,7 +210,7 @@ impl From<v1::Problem> for ClusterProblemView {
     fn from(problem: v1::Problem) -> Self {
         let reported_ms_ago = problem.last_reported_ms_ago;
         Self {
-            kind: problem.kind().as_str_name().to_ascii_lowercase(),
+            kind: problem.kind().name(),
             severity: match problem.severity() {
                 v1::problem::Severity::Info => SeverityView::Info,
                 v1::problem::Severity::Warning => SeverityView::Warning,
@@ -228,10 +228,10 @@ impl From<v1::Problem> for ClusterProblemView {
 
 impl From<ClusterEvent> for EventView {
     fn from(event: ClusterEvent) -> Self {
-        let problem = event.problem().as_str_name().to_ascii_lowercase();
+        let problem = event.problem().name();
         Self {
             id: event.id,
-            kind: event.kind().as_str_name().to_ascii_lowercase(),
+            kind: event.kind().name(),
             began: event.began_ms,
             ended: Some(event.ended_ms).filter(|ended_ms| *ended_ms > 0),
             count: event.count,

@@ -162,10 +162,14 @@ impl From<MoveStatus> for MoveView {
 impl Change {
     fn of(order: &Move, names: &NodeNames) -> Option<Self> {
         let (what, from, to) = match order.kind.as_ref()? {
-            MoveKind::Replace(ReplaceReplica { from, to, .. }) => (MovedPart::Replica, Some(from), Some(to)),
-            MoveKind::Add(AddReplica { to }) => (MovedPart::Replica, None, Some(to)),
-            MoveKind::Remove(RemoveReplica { from, .. }) => (MovedPart::Replica, Some(from), None),
-            MoveKind::Transfer(TransferLeader { from, to }) => (MovedPart::Leadership, Some(from), Some(to)),
+            MoveKind::Replace(ReplaceReplica { from_node: from, to_node: to, .. }) => {
+                (MovedPart::Replica, Some(from), Some(to))
+            }
+            MoveKind::Add(AddReplica { to_node: to }) => (MovedPart::Replica, None, Some(to)),
+            MoveKind::Remove(RemoveReplica { from_node: from, .. }) => (MovedPart::Replica, Some(from), None),
+            MoveKind::Transfer(TransferLeader { from_node: from, to_node: to }) => {
+                (MovedPart::Leadership, Some(from), Some(to))
+            }
         };
         let named = |node: Option<&Bytes>| node.map(|node| names.required_node(node));
         Some(Self { partition: order.partition, kind: what, from: named(from), to: named(to) })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use proto::v1::{CanRestartResponse, NodeEntry, NodeResponse, NodeState, NodeStatus};
+use proto::v1::{CanRestartResponse, DrainStatus, NodeEntry, NodeState, NodeStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -231,8 +231,8 @@ impl NodeNames {
     }
 }
 
-impl From<NodeResponse> for DrainProgress {
-    fn from(changed: NodeResponse) -> Self {
+impl From<DrainStatus> for DrainProgress {
+    fn from(changed: DrainStatus) -> Self {
         let entry = changed.node.unwrap_or_default();
         Self {
             id: id(&entry.node),

@@ -1,7 +1,8 @@
 //! The number and the hash of the items and tree nodes in a bucket, which the footer of its data file has.
 
 use prost::Message as _;
-use proto::v1::{BackupBucket, Item};
+use proto::internal::BackupBucket;
+use proto::v1::Item;
 use sha2::{Digest as _, Sha256};
 
 /// Adds up the items of a bucket, to compare them with a backup.

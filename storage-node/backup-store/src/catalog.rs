@@ -6,7 +6,8 @@ use futures::future::try_join;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use placement::ClusterId;
 use prost::Message;
-use proto::v1::{BackupFile, BackupManifest, BackupSource};
+use proto::internal::{BackupFile, BackupManifest};
+use proto::v1::BackupSource;
 
 use crate::file_format::{self, FileEnd};
 use crate::{BackupError, DataFileReader, Store, block, damage};

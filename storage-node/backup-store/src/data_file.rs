@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::{Buf as _, Bytes};
 use futures::future::try_join_all;
 use prost::Message as _;
-use proto::v1::{BackupBlock, BackupBucket, BackupFile, BackupFooter, Item};
+use proto::internal::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
+use proto::v1::Item;
 use sha2::{Digest as _, Sha256};
 
 use crate::bucket_digest::encode_item;

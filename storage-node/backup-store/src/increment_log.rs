@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use proto::v1::{BackupIncrement, BackupManifest, BackupTable, TableEntry};
+use proto::internal::{BackupIncrement, BackupManifest, BackupTable};
+use proto::v1::TableEntry;
 
 use crate::increments::{
     FOLDER_SIZE, continues, entry_in, increment_path, is_continuous, parse_path, runs, timeline_of,

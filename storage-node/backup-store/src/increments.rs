@@ -17,7 +17,8 @@ use std::ops::RangeInclusive;
 
 use futures::future::join_all;
 use prost::Message;
-use proto::v1::{BackupFile, BackupIncrement, BackupMark, BackupTable, SavedHistory, TableEntry};
+use proto::internal::{BackupFile, BackupIncrement, BackupMark, BackupTable, SavedHistory};
+use proto::v1::TableEntry;
 
 use crate::file_format::FileEnd;
 use crate::{BackupError, Catalog, damage};

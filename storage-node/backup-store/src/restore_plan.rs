@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use jiff::Timestamp;
+use proto::internal::{BackupIncrement, BackupManifest, BackupTable, Users};
 use proto::restore::{LATEST, format_time, join};
-use proto::v1::{
-    BackupIncrement, BackupManifest, BackupTable, ClusterSettings, TableEntry, TableRestore, Users,
-};
+use proto::v1::{ClusterSettings, TableEntry, TableRestore};
 
 use crate::increment_log::{Boundary, Chain, ChainEnd, complete_until, is_later};
 use crate::increments::{entry_in, follows, is_continuous, runs, timeline_of};

@@ -8,7 +8,8 @@ use object_store::path::Path as ObjectPath;
 use placement::ClusterId;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
-use proto::v1::{BackupFile, BackupIncrement, BackupManifest, BackupTable, ContentKind, Item, TableEntry};
+use proto::internal::{BackupFile, BackupIncrement, BackupManifest, BackupTable};
+use proto::v1::{ContentKind, Item, TableEntry};
 
 use super::*;
 use crate::encryption::EncryptionKey;

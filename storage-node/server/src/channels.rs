@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::v1::{Failure, Limit, PubSubChannel, PublishedMessage};
+use proto::internal::{PubSubChannel, PublishedMessage};
+use proto::v1::{Failure, Limit};
 use proto::{Right, failure};
 use state_machine::partition::execution::CHANNEL_OVERHEAD_BYTES;
 use storage_node::node::Member;

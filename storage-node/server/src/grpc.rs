@@ -1,7 +1,7 @@
 //! The gRPC services: `KV` and `Admin` for clients on one port, `Peer` for other nodes on another.
 //!
 //! ```text
-//!   connection ─▶ transport ─▶ gate ─▶ requests ─┬─ kv ─▶ pipeline, watch
+//!   connection ─▶ transport ─▶ gate ─▶ requests ─┬─ kv ─▶ validation, pipeline, watch
 //!                                                └─ admin, health, reflection
 //! ```
 
@@ -31,10 +31,12 @@ mod admin;
 pub mod connection;
 mod decoded_size;
 mod gate;
+mod gzip;
 mod kv;
 mod pipeline;
 mod requests;
 mod transport;
+mod validation;
 mod watch;
 
 /// The largest request or response message: a full batch, with a margin.

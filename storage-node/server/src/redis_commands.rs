@@ -11,7 +11,8 @@ use bytes::Bytes;
 use commands::Spec;
 use commands::spec::{Access, Keys};
 use placement::{Slot, TableName};
-use proto::v1::{CommandLine, CommandRequest, ExecuteRequest, Failure, Limit};
+use proto::internal::{CommandLine, ExecuteRequest};
+use proto::v1::{CommandRequest, Failure, Limit};
 use proto::{Reply, failure};
 use storage_node::router::Context;
 use storage_node::security::access::Caller;
@@ -32,7 +33,7 @@ const MAX_COMMAND_KEYS: usize = 100_000;
 pub async fn run(
     operations: &Operations,
     context: &Context,
-    CommandRequest { table, arguments: words, retry }: CommandRequest,
+    CommandRequest { table, arguments: words, request_id, sequence }: CommandRequest,
     reserve: impl FnOnce(usize) -> Result<(), MemoryLimitReached>,
 ) -> Result<Reply, Failure> {
     let table = TableName::parse(&table).map_err(|error| failure::invalid(error.to_string()))?;
@@ -52,10 +53,9 @@ pub async fn run(
         commands: vec![CommandLine { words }],
         resp3: true,
         must_advance: true,
-        retry: retry.filter(|_| writes),
         ..ExecuteRequest::default()
     };
-    let mut response = operations.member()?.execute(context, table, request).await?;
+    let mut response = operations.member()?.execute(context, table, request, (request_id, sequence)).await?;
     let reply = response.replies.pop().unwrap_or_default();
     let metrics = operations.node().metrics.operations.table(table, || true).commands.of(spec.name);
     metrics.latencies.record(context.received_at.elapsed());

@@ -75,16 +75,22 @@ impl Servers {
             let (reporter, health) = tonic_health::server::health_reporter();
             readiness::report(&reporter, node.ready().is_ok()).await;
             reporter.set_serving::<AdminServer<()>>().await;
-            let reflection = tonic_reflection::server::Builder::configure()
-                .register_encoded_file_descriptor_set(proto::FILE_DESCRIPTOR_SET)
-                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-                .build_v1()?;
+            let descriptors = || {
+                tonic_reflection::server::Builder::configure()
+                    .register_encoded_file_descriptor_set(proto::FILE_DESCRIPTOR_SET)
+                    .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+                    .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
+            };
+            let reflection = descriptors().build_v1()?;
             let admitted = grpc::connection::limit_connections(
                 queued(listeners.grpc, Protocol::Grpc),
                 connections(&[("protocols", "grpc")]),
                 Arc::clone(&node.tls),
             );
-            let routes = Routes::new(health.clone()).add_service(reflection.clone());
+            // The reflection client of Python has only the old version.
+            let routes = Routes::new(health.clone())
+                .add_service(reflection.clone())
+                .add_service(descriptors().build_v1alpha()?);
             let mut clients = vec![tokio::spawn(grpc::serve_clients(node, routes, admitted, stop.clone()))];
             if let Some(listener) = listeners.admin_socket {
                 let admin = grpc::system_server(node).add_service(health).add_service(reflection);

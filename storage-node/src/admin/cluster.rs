@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use placement::NodeId;
 use proto::convert;
-use proto::v1::meta_command::Command;
+use proto::internal::meta_command::Command;
+use proto::internal::{RecordEvents, SetClusterVersion};
 use proto::v1::{
-    Failure, ListEventsRequest, ListEventsResponse, RecordEvents, SetClusterVersion,
-    SetClusterVersionRequest, SetClusterVersionResponse, StatusRequest, StatusResponse,
+    Failure, ListEventsRequest, ListEventsResponse, SetClusterVersionRequest, SetClusterVersionResponse,
+    StatusRequest, StatusResponse,
 };
 use state_machine::meta::status::{self, Responder};
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use placement::{NodeId, TableId};
 use proto::failure;
-use proto::v1::{CompactNodeRequest, CompactNodeResponse, CompactRangeRequest, Failure};
+use proto::internal::CompactRangeRequest;
+use proto::v1::{CompactNodeRequest, CompactNodeResponse, Failure};
 use state_machine::engine::{StateEngine, StateResult};
 use state_machine::keys::{self, KeyRange};
 use tokio::task::JoinHandle;
@@ -109,9 +110,9 @@ impl Compactor {
     pub async fn compact(&self, request: CompactRangeRequest) -> Result<CompactNodeResponse, Failure> {
         let whole = data_of(request.table);
         let is_first = request.position.is_empty();
-        let position = request.position.max(whole.start.clone());
-        if position >= whole.end {
-            return Ok(self.progress(&whole, position));
+        let position = if is_first { whole.start.clone() } else { request.position };
+        if position < whole.start || position >= whole.end {
+            return Err(failure::invalid("`position` is not from a response for this table"));
         }
         let mut running = self.running.lock().await;
         // An earlier client was stopped. Its result says nothing about files that were written since.

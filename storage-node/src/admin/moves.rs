@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use placement::describe;
 use proto::failure;
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{CancelMove, StartMoves};
 use proto::v1::{
-    CancelMove, CancelMoveRequest, CancelMoveResponse, Failure, ListMovesRequest, ListMovesResponse,
-    PlanRebalanceRequest, PlanRebalanceResponse, StartMoves, StartMovesRequest, StartMovesResponse,
+    CancelMoveRequest, CancelMoveResponse, Failure, ListMovesRequest, ListMovesResponse,
+    PlanRebalanceRequest, PlanRebalanceResponse, StartMovesRequest, StartMovesResponse,
 };
 use state_machine::meta::status::{self};
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{NodeId, NodeState};
-use proto::convert;
-use proto::failure;
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{RegisterNode, RegisterRequest, RegisterResponse, SetNodeState};
 use proto::v1::{
-    CanRestartRequest, CanRestartResponse, DrainNodeRequest, Failure, ListNodesRequest, ListNodesResponse,
-    NodeResponse, RegisterNode, RegisterRequest, RegisterResponse, RemoveNodeRequest, SetNodeState,
-    UndrainNodeRequest,
+    CanRestartRequest, CanRestartResponse, DrainNodeRequest, DrainNodeResponse, DrainStatus, Failure,
+    ListNodesRequest, ListNodesResponse, RemoveNodeRequest, RemoveNodeResponse, UndrainNodeRequest,
+    UndrainNodeResponse,
 };
+use proto::{convert, failure};
 use state_machine::meta::status::{self};
 use state_machine::meta::{MetaState, drain};
 
@@ -99,19 +99,21 @@ impl Nodes {
         })
     }
 
-    pub async fn drain_node(&self, request: DrainNodeRequest) -> Result<NodeResponse, Failure> {
-        self.set_node_state(&request.node, NodeState::Draining).await
+    pub async fn drain_node(&self, request: DrainNodeRequest) -> Result<DrainNodeResponse, Failure> {
+        Ok(DrainNodeResponse { status: Some(self.set_node_state(&request.node, NodeState::Draining).await?) })
     }
 
-    pub async fn undrain_node(&self, request: UndrainNodeRequest) -> Result<NodeResponse, Failure> {
-        self.set_node_state(&request.node, NodeState::Serving).await
+    pub async fn undrain_node(&self, request: UndrainNodeRequest) -> Result<UndrainNodeResponse, Failure> {
+        Ok(UndrainNodeResponse {
+            status: Some(self.set_node_state(&request.node, NodeState::Serving).await?),
+        })
     }
 
-    pub async fn remove_node(&self, request: RemoveNodeRequest) -> Result<NodeResponse, Failure> {
-        self.set_node_state(&request.node, NodeState::Removed).await
+    pub async fn remove_node(&self, request: RemoveNodeRequest) -> Result<RemoveNodeResponse, Failure> {
+        Ok(RemoveNodeResponse { status: Some(self.set_node_state(&request.node, NodeState::Removed).await?) })
     }
 
-    async fn set_node_state(&self, node: &str, to: NodeState) -> Result<NodeResponse, Failure> {
+    async fn set_node_state(&self, node: &str, to: NodeState) -> Result<DrainStatus, Failure> {
         let state = self.meta.state().await?;
         let node = find_node(&state, node)?;
         let gone = self.meta.view().silent_for(&state, DEAD_NODE_TIMEOUT);
@@ -128,7 +130,7 @@ impl Nodes {
         let state = self.meta.applied_state().unwrap_or(state);
         let view = self.meta.view();
         let remaining = drain::remaining(&state, &view.reports().groups(&view.alive()), node);
-        Ok(NodeResponse {
+        Ok(DrainStatus {
             node: Some(entry),
             replicas_left: remaining.replicas as u64 + u64::from(remaining.meta),
             leaders_left: remaining.leaders as u64,

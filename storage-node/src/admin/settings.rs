@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use placement::{NodeId, NodeState};
 use proto::failure;
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{ChangeSettings, SettingsReport};
 use proto::settings::Scope;
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    ChangeSettings, ChangeSettingsRequest, ChangeSettingsResponse, ClusterSetting, Failure,
-    ListSettingsRequest, ListSettingsResponse, Reason, SettingStatus, SettingUpdate, SettingsHistoryRequest,
-    SettingsHistoryResponse, SettingsReport,
+    ChangeSettingsRequest, ChangeSettingsResponse, ClusterSetting, Failure, ListSettingsRequest,
+    ListSettingsResponse, Reason, SettingStatus, SettingUpdate, SettingsHistoryRequest,
+    SettingsHistoryResponse,
 };
 use state_machine::access::SecurityMode;
 use state_machine::meta::{MetaState, status};

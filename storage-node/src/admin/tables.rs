@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use placement::{BucketCount, TableName};
 use proto::failure;
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{CreateTable, DropTable, NodeList};
 use proto::v1::{
-    AlterTableRequest, AlterTableResponse, CreateTable, CreateTableRequest, CreateTableResponse,
-    DescribeTableRequest, DescribeTableResponse, DropTable, DropTableRequest, DropTableResponse, Failure,
-    IndexStatus, ListPartitionsRequest, ListPartitionsResponse, ListTablesRequest, ListTablesResponse,
-    NodeList, TableEntry, TableOptions, index_status,
+    AlterTableRequest, AlterTableResponse, CreateTableRequest, CreateTableResponse, DescribeTableRequest,
+    DescribeTableResponse, DropTableRequest, DropTableResponse, Failure, IndexSettings, IndexStatus,
+    ListPartitionsRequest, ListPartitionsResponse, ListTablesRequest, ListTablesResponse, TableEntry,
+    TableOptions, index_status,
 };
 use state_machine::json::schema::Schema;
 use state_machine::meta::status::{self};
@@ -66,6 +67,7 @@ impl Tables {
     }
 
     pub async fn create_table(&self, request: CreateTableRequest) -> Result<CreateTableResponse, Failure> {
+        reject_ids(&request.indexes, "indexes")?;
         self.check_values(request.options.as_ref()).await?;
         let state = self.meta.state().await?;
         let name = TableName::parse(&request.name).map_err(|error| failure::invalid(error.to_string()))?;
@@ -111,6 +113,7 @@ impl Tables {
     }
 
     pub async fn alter_table(&self, request: AlterTableRequest) -> Result<AlterTableResponse, Failure> {
+        reject_ids(&request.add_indexes, "add_indexes")?;
         self.check_values(request.options.as_ref()).await?;
         let state = self.meta.state().await?;
         if !request.add_indexes.is_empty() {
@@ -129,6 +132,10 @@ impl Tables {
     }
 
     pub async fn drop_table(&self, request: DropTableRequest) -> Result<DropTableResponse, Failure> {
+        // Elsewhere an empty name means `default`. A forgotten field must not drop that table.
+        if request.name.is_empty() {
+            return Err(failure::invalid("`name` is required"));
+        }
         self.backups.increments.save_last_changes(&request.name).await;
         self.meta.propose(Command::DropTable(DropTable { name: request.name })).await?;
         Ok(DropTableResponse {})
@@ -173,6 +180,15 @@ pub fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntr
     let table = state.map().table_named(&name).and_then(|table| state.table_status(table.id));
     let table = table.ok_or_else(|| failure::unknown_table(name.as_str()))?;
     Ok((name, table))
+}
+
+fn reject_ids(indexes: &[IndexSettings], field: &str) -> Result<(), Failure> {
+    match indexes.iter().position(|index| index.id != 0) {
+        Some(at) => {
+            Err(failure::invalid(format!("`{field}[{at}].id` cannot be set: the cluster chooses it")))
+        }
+        None => Ok(()),
+    }
 }
 
 /// An empty list for each partition. Only their number is compared with the existing table.

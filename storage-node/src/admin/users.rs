@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::failure;
-use proto::v1::meta_command::Command;
+use proto::internal::meta_command::Command;
 use proto::v1::{
     DropUserRequest, DropUserResponse, Failure, ListUsersRequest, ListUsersResponse, PutTokenIssuerRequest,
     PutTokenIssuerResponse, PutUserRequest, PutUserResponse,

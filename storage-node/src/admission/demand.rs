@@ -2,7 +2,9 @@
 
 use commands::arguments::{is, word};
 use placement::TableId;
+use prost::Message as _;
 use proto::OperationKind;
+use proto::internal::PartitionRequest;
 use proto::v1::modify_request::Change;
 
 use crate::memory::{Holder, Purpose, UserId};
@@ -24,13 +26,13 @@ impl Demand {
     pub const READ: Self = Self { operations: 1, quota_operations: 1, write_bytes: None, may_block: false };
 
     /// The first `counted` operations do not count: an earlier request has paid for them.
-    pub fn of(kind: &OperationKind, mut counted: usize) -> Self {
+    pub fn of(request: &PartitionRequest, mut counted: usize) -> Self {
         let mut demand = Self {
-            write_bytes: kind.is_write().then(|| kind.encoded_len()),
-            may_block: matches!(kind, OperationKind::Execute(execute) if execute.blocked_since_ms > 0),
+            write_bytes: request.is_write().then(|| request.encoded_len()),
+            may_block: request.may_block(),
             ..Self::default()
         };
-        for_each_operation(kind, &mut |is_exempt| {
+        for_each_operation(request, &mut |is_exempt| {
             if counted > 0 {
                 counted -= 1;
             } else {
@@ -48,20 +50,27 @@ impl Demand {
 
 /// Reports whether each operation is exempt from the rate quota. Deletes must always work, and a lock must not
 /// expire because its table is busy. Nothing that returns a value is exempt.
-fn for_each_operation(kind: &OperationKind, report: &mut impl FnMut(bool)) {
-    match kind {
-        OperationKind::Execute(execute) if !execute.commands.is_empty() => {
+fn for_each_operation(request: &PartitionRequest, report: &mut impl FnMut(bool)) {
+    match (request.execute(), request.operation()) {
+        (Some(execute), _) if !execute.commands.is_empty() => {
             for line in &execute.commands {
                 let name = word(&line.words, 0);
                 report(is(name, "DEL") || is(name, "UNLINK"));
             }
         }
+        (_, Some(kind)) => for_each_part(kind, report),
+        _ => report(request.clear_request().is_some()),
+    }
+}
+
+fn for_each_part(kind: &OperationKind, report: &mut impl FnMut(bool)) {
+    match kind {
         OperationKind::Batch(_) | OperationKind::Txn(_) if kind.inner().next().is_some() => {
-            kind.inner().for_each(|inner| for_each_operation(inner, report));
+            kind.inner().for_each(|inner| for_each_part(inner, report));
         }
         OperationKind::Modify(modify) => {
             report(matches!(modify.change, Some(Change::Renew(_))) && !modify.return_before);
         }
-        kind => report(matches!(kind, OperationKind::Delete(_) | OperationKind::Clear(_))),
+        kind => report(matches!(kind, OperationKind::Delete(_))),
     }
 }

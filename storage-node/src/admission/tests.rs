@@ -37,7 +37,7 @@ fn admit(
     admission: &Admission,
     user: &str,
     quota: u32,
-    kind: impl Into<OperationKind>,
+    kind: impl Into<PartitionRequest>,
 ) -> Result<Permit, Reason> {
     let table = Table {
         id: TableId(1),

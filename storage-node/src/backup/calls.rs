@@ -8,13 +8,14 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use placement::{ClusterId, TableName};
 use proto::failure;
+use proto::internal::meta_command::Command;
+use proto::internal::{BackupManifest, StartJob};
 use proto::restore::LATEST;
-use proto::v1::meta_command::Command;
 use proto::v1::{
-    BackupJob, BackupManifest, BackupSource, BackupSummary, BackupTableSummary, CheckBackupStoreRequest,
-    CheckBackupStoreResponse, DeleteBackupRequest, DeleteBackupResponse, Failure, GetJobRequest, JobStatus,
-    ListBackupsRequest, ListBackupsResponse, MarkBackupRequest, MarkBackupResponse, Reason,
-    StartBackupRequest, StartBackupResponse, StartJob, TableEntry, VerifyBackupRequest, VerifyBackupResponse,
+    BackupJob, BackupSource, BackupSummary, BackupTableSummary, CheckBackupStoreRequest,
+    CheckBackupStoreResponse, DeleteBackupRequest, DeleteBackupResponse, Failure, GetJobRequest,
+    GetJobResponse, ListBackupsRequest, ListBackupsResponse, MarkBackupRequest, MarkBackupResponse, Reason,
+    StartBackupRequest, StartBackupResponse, TableEntry, VerifyBackupRequest, VerifyBackupResponse,
     backup_job,
 };
 use state_machine::meta::{MetaState, status};
@@ -37,7 +38,7 @@ const VERIFIED_INCREMENTS: usize = 8;
 const CHECK_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 impl Backups {
-    pub async fn get_job(&self, request: GetJobRequest) -> Result<JobStatus, Failure> {
+    pub async fn get_job(&self, request: GetJobRequest) -> Result<GetJobResponse, Failure> {
         let state = self.meta.state().await?;
         let replaced = self.monitor.replaced_job();
         let mut jobs = state.job().into_iter().chain(&replaced).chain(state.restore_tests());
@@ -45,7 +46,7 @@ impl Backups {
             let message = format!("job {:?} is neither running nor the last one", request.id);
             Failure::new(Reason::NotFound, message)
         })?;
-        Ok(self.progress.of(job))
+        Ok(GetJobResponse { status: Some(self.progress.of(job)) })
     }
 
     pub async fn start_backup(&self, _: StartBackupRequest) -> Result<StartBackupResponse, Failure> {
@@ -317,6 +318,9 @@ impl Backups {
 pub async fn find_cluster(store: &Store, source: &BackupSource) -> Result<Option<Catalog>, Failure> {
     if source.cluster.is_empty() {
         return Box::pin(Catalog::find(store, &source.cluster_name)).await.map_err(to_failure);
+    }
+    if !source.cluster_name.is_empty() {
+        return Err(failure::invalid("`source.cluster_name` cannot be set with `source.cluster`"));
     }
     let cluster = ClusterId::from_bytes(&source.cluster);
     let cluster = cluster.ok_or_else(|| failure::invalid("a cluster id must have 16 bytes"))?;

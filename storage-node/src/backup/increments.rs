@@ -18,8 +18,9 @@ use backup_store::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUr
 use bytes::Bytes;
 use futures::future::join_all;
 use proto::failure;
-use proto::v1::meta_command::Command;
-use proto::v1::{BackupIncrement, BackupMark, BucketRun, Failure, Reason, SaveChangesRequest, TableEntry};
+use proto::internal::meta_command::Command;
+use proto::internal::{BackupIncrement, BackupMark, BucketRun, SaveChangesRequest};
+use proto::v1::{Failure, Reason, TableEntry};
 use state_machine::meta::MetaState;
 use tokio::sync::Mutex;
 use tokio::time::Instant;

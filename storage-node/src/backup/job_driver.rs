@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use backup_store::{Catalog, StoreUrl};
 use placement::ClusterId;
-use proto::v1::meta_command::Command;
-use proto::v1::{BackupJob, BackupSource, EndJob, ShowTable, backup_job};
+use proto::internal::meta_command::Command;
+use proto::internal::{EndJob, ShowTable};
+use proto::v1::{BackupJob, BackupSource, backup_job};
 use state_machine::meta::{MetaState, restores};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use placement::NodeId;
-use proto::v1::{BucketRun, HoldWritesRequest, PinStateRequest};
+use proto::internal::{BucketRun, HoldWritesRequest, PinStateRequest};
 
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::{NodeCall, NodeCalls};

@@ -13,9 +13,10 @@ use std::time::Duration;
 use backup_store::{BackupError, Catalog, IncrementLog, Inventory, StoreUrl, id};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use proto::v1::meta_command::Command;
+use proto::internal::meta_command::Command;
+use proto::internal::{BackupManifest, StartJob};
 use proto::v1::problem::Kind;
-use proto::v1::{BackupJob, BackupManifest, StartJob, TableEntry};
+use proto::v1::{BackupJob, TableEntry};
 use state_machine::meta::MetaState;
 use tokio::time::Instant;
 

@@ -4,13 +4,14 @@
 use backup_store::{BackupError, Catalog, ClusterPlan, Inventory, TablePlan};
 use placement::TableName;
 use proto::failure;
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{CancelRestore, CreateTable, RestoreTable};
 use proto::restore::{LATEST, join};
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    BackupJob, BackupSource, CancelRestore, ClusterSettings, CreateTable, CreateTableRequest, Failure,
-    RestoreClusterRequest, RestoreTable, RestoreTableRequest, TableEntry, TableOptions, TableRestore,
-    TestBackupRequest, backup_job,
+    BackupJob, BackupSource, ClusterSettings, CreateTableRequest, Failure, RestoreClusterRequest,
+    RestoreClusterResponse, RestoreTableRequest, RestoreTableResponse, TableEntry, TableOptions,
+    TableRestore, TestBackupRequest, TestBackupResponse, backup_job,
 };
 use state_machine::access::SecurityMode;
 use state_machine::meta::restores::restore_progress;
@@ -29,17 +30,18 @@ use crate::seams::simulation::{self, Rule};
 const REPLICA_COUNTS: [u32; 4] = [7, 5, 3, 1];
 
 impl Backups {
-    pub async fn test_backup(&self, request: TestBackupRequest) -> Result<BackupJob, Failure> {
+    pub async fn test_backup(&self, request: TestBackupRequest) -> Result<TestBackupResponse, Failure> {
         let (_, source, manifest) = self.find_backup(request.source.unwrap_or_default()).await?;
         self.meta.check_cluster_version("the backup", manifest.cluster_version).await?;
         let state = self.meta.state().await?;
-        match state.running_test().filter(|test| test.source.as_ref() == Some(&source)) {
-            Some(test) => Ok(test.clone()),
-            None => self.start_job(new_test(source, self.clocks.now_ms())).await,
-        }
+        let job = match state.running_test().filter(|test| test.source.as_ref() == Some(&source)) {
+            Some(test) => test.clone(),
+            None => self.start_job(new_test(source, self.clocks.now_ms())).await?,
+        };
+        Ok(TestBackupResponse { job: Some(job) })
     }
 
-    pub async fn restore_table(&self, request: RestoreTableRequest) -> Result<TableRestore, Failure> {
+    pub async fn restore_table(&self, request: RestoreTableRequest) -> Result<RestoreTableResponse, Failure> {
         let RestoreTableRequest { name, source, table, start, end, to } = request;
         let source = source.unwrap_or_default();
         self.meta.wait_for_reports(&*self.meta.state().await?, clock::now() + REPORT_TIMEOUT).await;
@@ -78,10 +80,17 @@ impl Backups {
         {
             restore = active;
         }
-        Ok(restore)
+        Ok(RestoreTableResponse { restore: Some(restore) })
     }
 
-    pub async fn restore_cluster(&self, request: RestoreClusterRequest) -> Result<BackupJob, Failure> {
+    pub async fn restore_cluster(
+        &self,
+        request: RestoreClusterRequest,
+    ) -> Result<RestoreClusterResponse, Failure> {
+        Ok(RestoreClusterResponse { job: Some(self.start_cluster_restore(request).await?) })
+    }
+
+    async fn start_cluster_restore(&self, request: RestoreClusterRequest) -> Result<BackupJob, Failure> {
         let source = request.source.unwrap_or_default();
         self.meta.wait_for_reports(&*self.meta.state().await?, clock::now() + REPORT_TIMEOUT).await;
         let (store, url) = self.open_store(&source).await?;

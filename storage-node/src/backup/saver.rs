@@ -21,10 +21,11 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use placement::PartitionId;
 use proto::failure;
-use proto::v1::{
-    BackupSource, BucketRun, CheckBackupStoreRequest, CheckBackupStoreResponse, Failure, HoldWritesRequest,
-    HoldWritesResponse, PinStateRequest, PinStateResponse, Reason, SaveBucketsRequest, SaveBucketsResponse,
+use proto::internal::{
+    BucketRun, HoldWritesRequest, HoldWritesResponse, PinStateRequest, PinStateResponse, SaveBucketsRequest,
+    SaveBucketsResponse,
 };
+use proto::v1::{BackupSource, CheckBackupStoreRequest, CheckBackupStoreResponse, Failure, Reason};
 use state_machine::engine::{PinnedState, StateError, StateResult};
 use state_machine::partition::Descriptor;
 use tokio::task::JoinSet;

@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use backup_store::{BackupError, Catalog};
-use proto::v1::{BackupFile, BackupSource};
+use proto::internal::BackupFile;
+use proto::v1::BackupSource;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future;
 use prost::Message as _;
-use proto::v1::{ClockRequest, ClockResponse};
+use proto::internal::{ClockRequest, ClockResponse};
 use state_machine::meta::reports::common_clock;
 
 use super::meta_client::MetaClient;

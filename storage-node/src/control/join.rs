@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use placement::{ClusterId, NodeId};
 use proto::failure;
+use proto::internal::{RegisterRequest, RegisterResponse};
 use proto::v1::admin_client::AdminClient;
-use proto::v1::{
-    Failure, MapRequest, NodeEntry, Reason, RegisterRequest, RegisterResponse, WrongCluster,
-    error_detail::Detail,
-};
+use proto::v1::{Failure, MapRequest, NodeEntry, Reason, WrongCluster, error_detail::Detail};
 use tokio::time::Instant;
 
 use crate::observability::causes::with_causes;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{ClusterId, NodeId, PartitionId, Revision};
-use proto::v1::{WatchMapRequest, WatchMapResponse};
+use proto::internal::{WatchMapRequest, WatchMapResponse};
 use state_machine::meta::{MapCache, MetaState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

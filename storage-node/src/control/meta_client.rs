@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId};
 use proto::admin::Effect;
 use proto::failure;
-use proto::v1::{
-    ChangeReplicasRequest, ChangeReplicasResponse, Failure, GroupReport, GroupStatusRequest, MetaCallRequest,
-    MetaCallResponse, Reason,
+use proto::internal::{
+    ChangeReplicasRequest, ChangeReplicasResponse, GroupReport, GroupStatusRequest, MetaCallRequest,
+    MetaCallResponse,
 };
+use proto::v1::{Failure, Reason};
 use state_machine::meta::{MapCache, MetaState};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -309,7 +310,7 @@ pub enum CallError {
 #[cfg(test)]
 pub(super) mod tests {
     use placement::ReplicaId;
-    use proto::v1::ReportRequest;
+    use proto::internal::ReportRequest;
 
     use super::*;
     use crate::control::meta_leader::MetaLeader;

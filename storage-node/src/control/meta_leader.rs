@@ -8,11 +8,12 @@ use parking_lot::Mutex;
 use placement::{Leaders, NodeId, NodeState, PartitionId};
 use prost::Message;
 use proto::failure;
-use proto::v1::status_response::Health;
-use proto::v1::{
-    ClusterEvent, DamageReport, Failure, LeaderHint, MetaCommand, MetaResult, Problem, QuotaUsage, Reason,
-    ReportRequest, ReportResponse, command, meta_result::Outcome,
+use proto::internal::{
+    LeaderHint, MetaCommand, MetaResult, QuotaUsage, ReportRequest, ReportResponse, command,
+    meta_result::Outcome,
 };
+use proto::v1::status_response::Health;
+use proto::v1::{ClusterEvent, DamageReport, Failure, Problem, Reason};
 use state_machine::meta::events::{self, EventLog};
 use state_machine::meta::leader_log::LeaderLog;
 use state_machine::meta::problems::{ProblemList, ReportedProblems};

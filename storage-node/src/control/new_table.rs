@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use placement::{
     BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, Transactions, place_table,
 };
-use proto::v1::{self, CreateTable, CreateTableRequest, Failure, NodeList};
+use proto::internal::{CreateTable, NodeList};
+use proto::v1::{self, CreateTableRequest, Failure};
 use proto::{convert, failure};
 use state_machine::meta::MetaState;
 use state_machine::meta::disks::nodes_without_room;

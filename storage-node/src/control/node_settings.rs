@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use proto::v1::SettingsReport;
+use proto::internal::SettingsReport;
 use state_machine::access::SecurityMode;
 
 use crate::config::cluster_settings::{self, CachedSettings};

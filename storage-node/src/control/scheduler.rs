@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use placement::{NodeId, NodeState, PartitionId};
-use proto::v1::change_replicas_request::Step as Asked;
-use proto::v1::meta_command::Command;
-use proto::v1::{ChangeReplicasRequest, ChangeReplicasResponse, LogId, MoveStage, StartMoves, command};
+use proto::internal::change_replicas_request::Step as Asked;
+use proto::internal::meta_command::Command;
+use proto::internal::{ChangeReplicasRequest, ChangeReplicasResponse, LogId, StartMoves, command};
+use proto::v1::MoveStage;
 use state_machine::meta::meta_voters::{self, MetaObservation};
 use state_machine::meta::move_records::MAX_ACTIVE_MOVES;
 use state_machine::meta::moves::{self, MoveObservation, MovePolicy, Step};

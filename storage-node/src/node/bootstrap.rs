@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use placement::{ClusterId, NodeId, ReplicaId, Revision};
 use proto::failure;
-use proto::v1::meta_command::Command;
-use proto::v1::{Failure, InitCluster, InitResponse, JoinResponse, NodeEntry, Reason};
+use proto::internal::InitCluster;
+use proto::internal::meta_command::Command;
+use proto::v1::{Failure, InitResponse, JoinResponse, NodeEntry, Reason};
 
 use super::{Member, Node};
 use crate::control::identity::{DefaultTable, FolderError, Identity, KnownNode};

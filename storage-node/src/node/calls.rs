@@ -6,7 +6,20 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use placement::NodeId;
 use proto::failure;
-use proto::v1::{self, ClockResponse, ListSlowOperationsResponse, TransferLeadersResponse};
+use proto::internal::{
+    AwaitMessagesRequest, BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, ClockRequest, ClockResponse,
+    CompactRangeRequest, DeliverMessagesRequest, DeliverMessagesResponse, DigestRangeRequest,
+    DigestRangeResponse, DigestRef, EndDigestRequest, FindScriptRequest, FindScriptResponse,
+    FlushScriptsRequest, HoldWritesRequest, HoldWritesResponse, InventoryRequest, InventoryResponse,
+    KeepDifferencesRequest, ListClientsRequest, ListClientsResponse, ListSubscriptionsRequest,
+    ListSubscriptionsResponse, MetricsRequest, MetricsResponse, PinStateRequest, PinStateResponse,
+    ReportSubscribersRequest, ReportSubscribersResponse, ResetSlowLogRequest, SaveBucketsRequest,
+    SaveBucketsResponse, SaveChangesRequest, SaveChangesResponse, VerifyFileRequest, VerifyFileResponse,
+};
+use proto::v1::{
+    CheckBackupStoreRequest, CheckBackupStoreResponse, CompactNodeResponse, ListSlowOperationsRequest,
+    ListSlowOperationsResponse, TransferLeadersRequest, TransferLeadersResponse,
+};
 
 use super::LEADER_TRANSFER_TIMEOUT;
 use crate::admin::compaction::Compactor;
@@ -23,7 +36,7 @@ use crate::repair::scrub::NodeScrub;
 use crate::scripts::Scripts;
 
 /// Lists the Redis connections of this node. It is not set without a Redis listener.
-pub type ClientList = OnceLock<Box<dyn Fn(&v1::ListClientsRequest) -> v1::ListClientsResponse + Send + Sync>>;
+pub type ClientList = OnceLock<Box<dyn Fn(&ListClientsRequest) -> ListClientsResponse + Send + Sync>>;
 
 /// The parts of this node that execute such requests.
 pub struct Handlers {
@@ -44,7 +57,7 @@ pub struct Handlers {
 
 macro_rules! node_calls {
     ($($request:ident -> $response:ty: |$node:ident, $call:pat_param| $handler:expr;)*) => {
-        $(impl NodeCall for v1::$request {
+        $(impl NodeCall for $request {
             type Response = $response;
             const NAME: &'static str = concat!("Node/", stringify!($request));
         })*
@@ -52,9 +65,9 @@ macro_rules! node_calls {
         impl Dispatch for Handlers {
             fn dispatch(&self, name: &str, request: Bytes) -> Option<RunningCall<'_>> {
                 match name {
-                    $(v1::$request::NAME => {
+                    $($request::NAME => {
                         let $node = self;
-                        Some(handle::<v1::$request, $response, _>(request, |$call| async move { $handler }))
+                        Some(handle::<$request, $response, _>(request, |$call| async move { $handler }))
                     })*
                     _ => None,
                 }
@@ -64,30 +77,30 @@ macro_rules! node_calls {
 }
 
 node_calls! {
-    HoldWritesRequest -> v1::HoldWritesResponse: |node, call| node.saver.hold_writes(call).await;
-    PinStateRequest -> v1::PinStateResponse: |node, call| node.saver.pin_state(call).await;
-    SaveBucketsRequest -> v1::SaveBucketsResponse: |node, call| node.saver.save_buckets(call).await;
-    SaveChangesRequest -> v1::SaveChangesResponse: |node, call| node.saver.save_changes(call).await;
-    CheckBackupStoreRequest -> v1::CheckBackupStoreResponse: |node, call| node.saver.check_store(call).await;
-    CompactRangeRequest -> v1::CompactNodeResponse: |node, call| node.compactor.compact(call).await;
-    VerifyFileRequest -> v1::VerifyFileResponse: |node, call| node.scrub.verify_file(call).await;
+    HoldWritesRequest -> HoldWritesResponse: |node, call| node.saver.hold_writes(call).await;
+    PinStateRequest -> PinStateResponse: |node, call| node.saver.pin_state(call).await;
+    SaveBucketsRequest -> SaveBucketsResponse: |node, call| node.saver.save_buckets(call).await;
+    SaveChangesRequest -> SaveChangesResponse: |node, call| node.saver.save_changes(call).await;
+    CheckBackupStoreRequest -> CheckBackupStoreResponse: |node, call| node.saver.check_store(call).await;
+    CompactRangeRequest -> CompactNodeResponse: |node, call| node.compactor.compact(call).await;
+    VerifyFileRequest -> VerifyFileResponse: |node, call| node.scrub.verify_file(call).await;
     DigestRef -> (): |node, call| node.scrub.start_digest(call).await;
-    DigestRangeRequest -> v1::DigestRangeResponse: |node, call| node.scrub.digest_range(call).await;
+    DigestRangeRequest -> DigestRangeResponse: |node, call| node.scrub.digest_range(call).await;
     KeepDifferencesRequest -> (): |node, call| node.scrub.keep_differences(call).await;
     EndDigestRequest -> (): |node, call| {
         node.scrub.end_digest(call);
         Ok(())
     };
-    BecomeOnlyVoterRequest -> v1::BecomeOnlyVoterResponse: |node, call| node.groups.become_only_voter(call).await;
-    InventoryRequest -> v1::InventoryResponse: |node, _| meta_recovery::inventory(&node.groups, &node.folder).await;
-    MetricsRequest -> v1::MetricsResponse: |node, call| Ok(node.history.read(call).await);
+    BecomeOnlyVoterRequest -> BecomeOnlyVoterResponse: |node, call| node.groups.become_only_voter(call).await;
+    InventoryRequest -> InventoryResponse: |node, _| meta_recovery::inventory(&node.groups, &node.folder).await;
+    MetricsRequest -> MetricsResponse: |node, call| Ok(node.history.read(call).await);
     ListSlowOperationsRequest -> ListSlowOperationsResponse:
         |node, _| Ok(ListSlowOperationsResponse { operations: node.slow.recent(), missing_nodes: Vec::new() });
     ResetSlowLogRequest -> (): |node, _| {
         node.slow.reset_commands();
         Ok(())
     };
-    DeliverMessagesRequest -> v1::DeliverMessagesResponse: |node, call| {
+    DeliverMessagesRequest -> DeliverMessagesResponse: |node, call| {
         if NodeId::from_bytes(&call.node) == Some(node.id) {
             Ok(node.channels.receive(&call).await)
         } else {
@@ -98,12 +111,12 @@ node_calls! {
         node.committed_messages.await_delivery(&call).await;
         Ok(())
     };
-    ReportSubscribersRequest -> v1::ReportSubscribersResponse: |node, call| Ok(node.channels.remote.receive(call));
-    ListSubscriptionsRequest -> v1::ListSubscriptionsResponse: |node, call| Ok(node.channels.list(&call).await);
-    ListClientsRequest -> v1::ListClientsResponse:
+    ReportSubscribersRequest -> ReportSubscribersResponse: |node, call| Ok(node.channels.remote.receive(call));
+    ListSubscriptionsRequest -> ListSubscriptionsResponse: |node, call| Ok(node.channels.list(&call).await);
+    ListClientsRequest -> ListClientsResponse:
         |node, call| Ok(node.client_list.get().map(|list| list(&call)).unwrap_or_default());
-    FindScriptRequest -> v1::FindScriptResponse:
-        |node, call| Ok(v1::FindScriptResponse { source: node.scripts.source(&call.user, &call.digest) });
+    FindScriptRequest -> FindScriptResponse:
+        |node, call| Ok(FindScriptResponse { source: node.scripts.source(&call.user, &call.digest) });
     FlushScriptsRequest -> (): |node, call| {
         node.scripts.flush_local(&call.user);
         Ok(())

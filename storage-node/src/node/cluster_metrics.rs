@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt as _};
 use placement::{NodeId, NodeState};
-use proto::v1::{
-    Failure, ListSlowOperationsRequest, ListSlowOperationsResponse, MetricsRequest, MetricsResponse,
-    SlowOperation,
-};
+use proto::internal::{MetricsRequest, MetricsResponse};
+use proto::v1::{Failure, ListSlowOperationsRequest, ListSlowOperationsResponse, SlowOperation};
 use proto::{Right, failure};
 
 use super::Member;
@@ -144,7 +142,9 @@ fn max_parallel_calls<C: NodeCall>(request: &C) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{AwaitMessagesRequest, MessagePosition, ReportSubscribersRequest, ReportedSubscription};
+    use proto::internal::{
+        AwaitMessagesRequest, MessagePosition, ReportSubscribersRequest, ReportedSubscription,
+    };
 
     use super::*;
 

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proto::internal::RecordEvents;
 use proto::v1::problem::Kind;
-use proto::v1::{
-    ClusterEvent, Failure, ListEventsRequest, ListEventsResponse, Problem, RecordEvents, StatusSource,
-};
+use proto::v1::{ClusterEvent, Failure, ListEventsRequest, ListEventsResponse, Problem, StatusSource};
 use state_machine::meta::events::{self, EventLog};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

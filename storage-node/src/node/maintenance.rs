@@ -110,7 +110,7 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
             }
             let settings = map.unwatched_settings(table);
             // Such a history does not count for the quota, and gives way before the disk is nearly full.
-            let of_quota = match (settings.max_bytes, group.applied().descriptor()) {
+            let of_quota = match (settings.table().max_bytes, group.applied().descriptor()) {
                 (0, _) | (_, None) => u64::MAX,
                 (quota, Some(owned)) => {
                     quota / u64::from(owned.bucket_count.get()) * u64::from(owned.buckets.count())

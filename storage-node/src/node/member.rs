@@ -9,8 +9,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, NodeState};
 use prost::Message;
-use proto::ResultKind;
-use proto::v1::{ForwardRequest, ForwardResponse, Result as OperationResult};
+use proto::internal::{ForwardRequest, ForwardResponse};
 use state_machine::engine::StateError;
 use state_machine::meta::MapCache;
 use tokio::sync::watch;
@@ -169,8 +168,8 @@ impl ForwardHandler for Forwarding {
             let index = Some(self.router.serve_forwarded_page(request, page).await);
             return ForwardResponse { index, ..ForwardResponse::default() };
         }
-        let outcome = self.router.run_forwarded(request).await.unwrap_or_else(ResultKind::Failure);
-        let result = OperationResult::from(outcome).encode_to_vec().into();
+        let outcome = self.router.run_forwarded(request).await.unwrap_or_else(Into::into);
+        let result = outcome.encode_to_vec().into();
         ForwardResponse { result, ..ForwardResponse::default() }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::PartitionId;
+use proto::internal::{MetricsStep, NodeUsage, PartitionOperations, TableOperations};
 use proto::latencies;
-use proto::v1::{MetricsStep, NodeUsage, PartitionOperations, TableOperations};
 use state_machine::partition::Descriptor;
 
 use super::{Member, Node};

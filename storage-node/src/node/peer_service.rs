@@ -1,4 +1,4 @@
-//! The service `trilith.v1.Peer`, for other nodes only. It has its own port.
+//! The service `trilith.internal.v1.Peer`, for other nodes only. It has its own port.
 
 use std::io;
 use std::pin::Pin;
@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt as _};
 use placement::{ClusterId, NodeId, PartitionId, Revision};
-use proto::v1::peer_server::Peer;
-use proto::v1::{
-    ChangeReplicasRequest, ChangeReplicasResponse, Failure, FetchSnapshotRequest, GroupStatusRequest,
+use proto::internal::peer_server::Peer;
+use proto::internal::{
+    ChangeReplicasRequest, ChangeReplicasResponse, FetchSnapshotRequest, GroupStatusRequest,
     GroupStatusResponse, MetaCallRequest, MetaCallResponse, RegisterRequest, RegisterResponse, ReportRequest,
     ReportResponse, SnapshotChunk, SnapshotResponse, WatchMapRequest, WatchMapResponse,
     WatchPartitionRequest, WatchPartitionResponse,
 };
+use proto::v1::Failure;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::control::meta_leader::is_not_leader;

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{NodeId, Revision};
-use proto::v1::{DamageReport, Failure, RegisterRequest};
+use proto::internal::RegisterRequest;
+use proto::v1::{DamageReport, Failure};
 use proto::{convert, failure};
 
 use super::databases::blocking;

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
-use proto::v1::{
-    DamageReport, DamagedReplica, GroupReport, NodeLoad, ReportRequest, ReportResponse, SecurityReport,
-};
+use proto::internal::{GroupReport, ReportRequest, ReportResponse};
+use proto::v1::{DamageReport, DamagedReplica, NodeLoad, SecurityReport};
 use tokio_util::sync::CancellationToken;
 
 use crate::backup::Restorer;

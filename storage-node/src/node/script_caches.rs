@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use placement::{NodeId, NodeState};
 use prost::Message as _;
-use proto::v1::{FindScriptRequest, FlushScriptsRequest};
+use proto::internal::{FindScriptRequest, FlushScriptsRequest};
 use state_machine::meta::MapCache;
 use tokio::sync::watch;
 

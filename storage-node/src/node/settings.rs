@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use placement::Revision;
 use proto::failure;
-use proto::v1::{ChangeSettings, ClusterSettings, Failure, SettingUpdate};
+use proto::internal::ChangeSettings;
+use proto::v1::{ClusterSettings, Failure, SettingUpdate};
 use state_machine::access::{AccessPolicy, SecurityMode};
 use state_machine::meta::MapCache;
 use tokio::sync::watch;

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use encryption::Cipher;
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::v1::metrics_request::Detail;
-use proto::v1::{MetricsRequest, MetricsResponse, MetricsStep, TableOperations};
+use proto::internal::metrics_request::Detail;
+use proto::internal::{MetricsRequest, MetricsResponse, MetricsStep, TableOperations};
 use tokio::sync::Notify;
 
 use self::files::StepFiles;

@@ -202,8 +202,8 @@ impl Metrics {
     /// its label adds no series.
     pub fn publish_problems(&self, problems: &[Problem]) {
         let series = problems.iter().map(|problem| {
-            let kind = problem.kind().as_str_name().to_ascii_lowercase();
-            let severity = problem.severity().as_str_name().to_ascii_lowercase();
+            let kind = problem.kind().name();
+            let severity = problem.severity().name();
             (
                 vec![("advice", problem.advice.clone()), ("kind", kind), ("severity", severity)],
                 problem.affected,
@@ -219,9 +219,8 @@ impl Metrics {
     /// Publishes the health of the cluster. None: another node does.
     pub fn publish_health(&self, health: Option<Health>) {
         let series = health.into_iter().flat_map(|health| {
-            [Health::Healthy, Health::Degraded, Health::Critical].map(|state| {
-                (vec![("state", state.as_str_name().to_ascii_lowercase())], u64::from(state == health))
-            })
+            [Health::Healthy, Health::Degraded, Health::Critical]
+                .map(|state| (vec![("state", state.name())], u64::from(state == health)))
         });
         self.registry.set_gauges(
             "trilith_health",

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use proto::v1::OperationsReport;
+use proto::internal::OperationsReport;
 use state_machine::meta::problems::MIN_OPERATIONS;
 use tokio::time::Instant;
 

@@ -25,7 +25,7 @@ use opentelemetry_otlp::{SpanExporter, WithExportConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{IdGenerator, Sampler, SdkTracer, SdkTracerProvider};
-use proto::v1::TraceContext;
+use proto::internal::TraceContext;
 
 use self::export::{BoundedProcessor, SpanMetrics};
 use super::metrics::{Operation, Outcome, Registry};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use commands::glob;
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
-use proto::v1::{
+use proto::internal::{
     DeliverMessagesRequest, DeliverMessagesResponse, ListSubscriptionsRequest, ListSubscriptionsResponse,
     PubSubChannel, PublishedMessage, SubscriberCount, SubscriptionKind,
 };
@@ -388,7 +388,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use futures::FutureExt as _;
-    use proto::v1::SubscriptionKind::{Channel, Pattern, Shard};
+    use proto::internal::SubscriptionKind::{Channel, Pattern, Shard};
     use state_machine::access::SecurityMode;
 
     use super::*;

@@ -7,9 +7,10 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use placement::{Bucket, TableId};
-use proto::v1::{
-    AwaitMessagesRequest, Event, Failure, MessagePosition, PubSubChannel, PublishedMessage, SubscriptionKind,
+use proto::internal::{
+    AwaitMessagesRequest, ChannelMessage, MessagePosition, PubSubChannel, PublishedMessage, SubscriptionKind,
 };
+use proto::v1::{Event, Failure};
 use tokio_util::sync::CancellationToken;
 
 use super::Channels;
@@ -80,7 +81,7 @@ impl Consumer for TableMessages {
 
     async fn consume(&self, events: Vec<Event>) {
         for event in events {
-            let Some(message) = event.message else { continue };
+            let Some(message) = ChannelMessage::from_event(event) else { continue };
             let kind = if message.is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
             let channel =
                 PubSubChannel { table: self.table.clone(), kind: kind.into(), name: message.channel };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use placement::TableId;
-use proto::v1::{AwaitMessagesRequest, MessagePosition};
+use proto::internal::{AwaitMessagesRequest, MessagePosition};
 use tokio_util::sync::CancellationToken;
 
 use crate::seams::fatal;

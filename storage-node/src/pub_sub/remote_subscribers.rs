@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use commands::glob::Pattern;
 use parking_lot::RwLock;
-use proto::v1::{
+use proto::internal::{
     PubSubChannel, ReportSubscribersRequest, ReportSubscribersResponse, ReportedSubscription,
     SubscriptionKind,
 };
@@ -101,7 +101,7 @@ impl NodeSubscribers {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::SubscriptionKind::{Channel, Shard};
+    use proto::internal::SubscriptionKind::{Channel, Shard};
 
     use super::super::subscriber_reports::SubscriberReports;
     use super::*;

@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
 use prost::Message as _;
-use proto::v1::{DeliverMessagesRequest, PubSubChannel, PublishedMessage};
+use proto::internal::{DeliverMessagesRequest, PubSubChannel, PublishedMessage};
 use tokio::sync::oneshot;
 
 use super::pattern_index::max_steps;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::v1::{ReportSubscribersRequest, ReportedPattern, ReportedSubscription, SubscriptionKind};
+use proto::internal::{ReportSubscribersRequest, ReportedPattern, ReportedSubscription, SubscriptionKind};
 use tokio::sync::{Notify, watch};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use commands::spec::Access;
 use placement::Bucket;
 use proto::OperationKind;
-use proto::v1::{BucketOperations, CommandLine};
+use proto::internal::{BucketOperations, CommandLine};
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution;
 

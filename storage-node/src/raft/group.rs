@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use parking_lot::Mutex;
 use placement::{NodeId, PartitionId, ReplicaId};
-use proto::v1::command;
+use proto::internal::command;
 use state_machine::engine::{PinnedState, StateEngine, StateError, StateResult};
 use state_machine::partition::CommandResult;
 use state_machine::partition::execution::Proposal;
@@ -207,7 +207,7 @@ impl Group {
     /// barrier.
     pub async fn advance_clock(&self) -> Result<(), GroupError> {
         match self.propose(Proposal::TICK, None).await? {
-            CommandResult::Operation(response) if response.result.is_none() => Ok(()),
+            CommandResult::Operation(response) if response.content.is_none() => Ok(()),
             _ if self.applied.is_frozen() => self.read_barrier().await,
             _ => Err(GroupError::Unavailable),
         }

@@ -19,8 +19,7 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
 use prost::Message;
-use proto::OperationKind;
-use proto::v1::{CommandBatch, Result as OperationResult, command};
+use proto::internal::{CommandBatch, PartitionResponse, command};
 use state_machine::partition::CommandResult;
 use state_machine::partition::execution::Subscribers;
 use state_machine::partition::execution::{Proposal, WriteRequest};
@@ -108,9 +107,8 @@ impl QueuedProposal {
     /// Whether the client of an operation has given up. Slow writes would otherwise build a backlog that never
     /// ends. A native client may leave without waiting for its response.
     fn is_abandoned(&self) -> bool {
-        let Some(WriteRequest::Operation { operation, .. }) = self.proposal.write() else { return false };
-        self.reply.is_closed()
-            && (matches!(operation, OperationKind::Execute(_)) || self.queued_at.elapsed() >= STALL_TIMEOUT)
+        let Some(WriteRequest::Operation { request, .. }) = self.proposal.write() else { return false };
+        self.reply.is_closed() && (request.execute().is_some() || self.queued_at.elapsed() >= STALL_TIMEOUT)
     }
 
     fn respond(self, result: Result<CommandResult, ProposeError>) {
@@ -119,7 +117,7 @@ impl QueuedProposal {
 
     /// Responds to a write that was applied. Its result may have values, which count in this pool until the client's
     /// task takes them.
-    fn respond_applied(self, result: OperationResult, pool: &Arc<Pool>) {
+    fn respond_applied(self, result: PartitionResponse, pool: &Arc<Pool>) {
         let holder = self.reservation.as_ref().map(|reservation| reservation.holder());
         let memory = holder.map_or(Ok(None), |holder| reserve_result(pool, holder, result.encoded_len()));
         let _ = self.reply.send(match memory {
@@ -131,10 +129,10 @@ impl QueuedProposal {
     /// Adds the time in the queue to the age of a retried write. The leader decides by it whether a write may be
     /// older than a client session that was dropped.
     fn add_waiting_time(&mut self, now: Instant) {
-        if let Proposal::Write(WriteRequest::Operation { operation, .. }) = &mut self.proposal {
+        if let Proposal::Write(WriteRequest::Operation { request, .. }) = &mut self.proposal {
             let age = now - self.queued_at + RETRY_AGE_MARGIN;
             let added = age.saturating_sub(std::mem::replace(&mut self.added_age, age));
-            operation.add_retry_age(u64::try_from(added.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
+            request.add_retry_age(u64::try_from(added.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
         }
     }
 }
@@ -457,7 +455,8 @@ fn write_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{GetResponse, Item, PutRequest, Retry};
+    use proto::internal::{PartitionRequest, Retry};
+    use proto::v1::{GetResponse, Item, PutRequest};
     use state_machine::partition::sessions::{Sessions, Verdict};
 
     use super::*;
@@ -473,7 +472,7 @@ mod tests {
 
         let pool = Pool::new(5 << 20);
         let item = Item { value: vec![0; 1 << 20].into(), ..Item::default() };
-        let result = OperationResult::from(GetResponse { item: Some(item) });
+        let result = PartitionResponse::from(GetResponse { item: Some(item) });
         for queued in proposals.take(usize::MAX, None).unwrap() {
             queued.respond_applied(result.clone(), &pool);
         }
@@ -511,7 +510,7 @@ mod tests {
         let proposals = Proposals::default();
         for attempt in [0, 1] {
             let retry = Retry { client: vec![7; 16].into(), sequence: 1, attempt, ..Retry::default() };
-            let put = PutRequest { retry: Some(retry), ..PutRequest::default() };
+            let put = PartitionRequest { retry: Some(retry), ..PutRequest::default().into() };
             drop(proposals.push(Proposal::operation(put), None, None));
         }
         tokio::time::advance(Duration::from_millis(waited_ms)).await;
@@ -519,8 +518,8 @@ mod tests {
 
         let sessions = Sessions::from_watermark(0, applied_at_ms);
         let verdicts = commands.iter().map(|command| {
-            let Some(WriteRequest::Operation { operation, .. }) = command.proposal.write() else { panic!() };
-            let retry = operation.retry().unwrap();
+            let Some(WriteRequest::Operation { request, .. }) = command.proposal.write() else { panic!() };
+            let retry = request.retry.as_ref().unwrap();
             sessions.judge(retry, 0, applied_at_ms + waited_ms)
         });
         let verdicts: Vec<_> = verdicts.collect();

@@ -15,10 +15,8 @@ use futures::future::join_all;
 use placement::{ClusterId, NodeId, NodeState, PartitionId};
 use proto::convert;
 use proto::failure::{self, rejected};
-use proto::v1::{
-    Addresses, BecomeOnlyVoterRequest, Failure, GroupReport, InventoryRequest, InventoryResponse, NodeEntry,
-    Reason, RecoverMetadataRequest, RecoverMetadataResponse,
-};
+use proto::internal::{BecomeOnlyVoterRequest, GroupReport, InventoryRequest, InventoryResponse};
+use proto::v1::{Addresses, Failure, NodeEntry, Reason, RecoverMetadataRequest, RecoverMetadataResponse};
 use state_machine::meta::MetaState;
 use state_machine::meta::missed_changes::changed_tables;
 use units::counted;

@@ -1,8 +1,9 @@
 //! The metadata leader's permission for a node with a damaged log to continue with a new id.
 
 use placement::NodeId;
-use proto::v1::meta_command::Command;
-use proto::v1::{DamageReport, Failure, NodeState, SetNodeState};
+use proto::internal::SetNodeState;
+use proto::internal::meta_command::Command;
+use proto::v1::{DamageReport, Failure, NodeState};
 use proto::{convert, failure};
 use state_machine::meta::drain;
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use placement::{Bucket, Epoch, NodeId, NodeState, Partition, PartitionId, ReplicaId, Revision};
 use proto::convert;
 use proto::failure::{self, rejected};
-use proto::v1::meta_command::Command;
-use proto::v1::{Failure, PartitionRecovery, RecoverRequest, RecoverResponse, StartRecovery};
+use proto::internal::StartRecovery;
+use proto::internal::meta_command::Command;
+use proto::v1::{Failure, PartitionRecovery, RecoverRequest, RecoverResponse};
 use state_machine::meta::MetaState;
 use state_machine::meta::rebalancing;
 use state_machine::meta::recovery::{Survivor, absorbed_neighbour, plan_recovery};
@@ -26,6 +27,9 @@ impl PartitionRecoveries {
     /// Plans how partitions that lost their majority continue, or carries out such a plan. A repeated
     /// call returns the recoveries that are still active.
     pub async fn recover(&self, request: RecoverRequest) -> Result<RecoverResponse, Failure> {
+        if request.accept_empty && request.plan == 0 {
+            return Err(failure::invalid("`accept_empty` can only be set with `plan`"));
+        }
         let view = self.current_reports().await?;
         let state = self.meta.state().await?;
         let lost = lost_nodes(&state, &request.lost)?;

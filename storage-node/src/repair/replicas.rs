@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use placement::{NodeId, PartitionId};
-use proto::v1::ChangeReplicasRequest;
-use proto::v1::change_replicas_request::Step;
+use proto::internal::ChangeReplicasRequest;
+use proto::internal::change_replicas_request::Step;
 use state_machine::engine::{PinnedState, StateResult};
 use state_machine::keys::KeyRange;
 use tokio::sync::Notify;

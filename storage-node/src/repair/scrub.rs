@@ -17,8 +17,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use placement::{NodeId, NodeState, PartitionId};
-use proto::v1::meta_command::Command;
-use proto::v1::{Failure, ScrubRequest, ScrubResponse, StoredScrub, VerifyFileRequest, VerifyFileResponse};
+use proto::failure;
+use proto::internal::meta_command::Command;
+use proto::internal::{StoredScrub, VerifyFileRequest, VerifyFileResponse};
+use proto::v1::{Failure, ScrubRequest, ScrubResponse};
 use state_machine::meta::{MetaState, scrub};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -71,6 +73,8 @@ impl Scrubber {
     pub async fn scrub(&self, request: ScrubRequest) -> Result<ScrubResponse, Failure> {
         if request.start {
             self.start(request.force).await?;
+        } else if request.force {
+            return Err(failure::invalid("`force` can only be set with `start`"));
         }
         let state = self.meta.state().await?;
         let view = self.meta.view();

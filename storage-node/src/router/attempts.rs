@@ -4,23 +4,23 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use placement::{Bucket, NodeId, Partition, PartitionId, Revision};
 use prost::Message;
-use proto::v1::{Failure, ForwardRequest, Operation, Reason, Result as OperationResult};
-use proto::{OperationKind, ResultKind, failure};
+use proto::internal::{ForwardRequest, PartitionRequest, PartitionResponse};
+use proto::v1::{Failure, Reason};
+use proto::{OperationKind, failure};
 
 use super::context::Context;
 use super::local::{self, LocalError};
-use super::operation_properties::operation_label;
+use super::operation_properties::request_label;
 use super::operations::{PreparedOperation, RoutedResult, Router};
 use super::request_metrics::{self, Attempts};
 use super::retry;
 use crate::admission::{Demand, Permit};
 use crate::memory::UserId;
-use crate::observability::Protocol;
 use crate::raft::Group;
 use crate::raft::network::forward::ForwardError;
 use crate::seams::{clock, runtime};
@@ -45,7 +45,7 @@ enum Target {
 }
 
 enum Attempt {
-    Done(ResultKind),
+    Done(PartitionResponse),
     /// Nothing was done. Retry, at this node if one is named.
     Retry(Option<NodeId>),
     /// Nothing was done. The map was stale.
@@ -72,15 +72,15 @@ impl Router {
             let partition = owner.map_or(PartitionId::META, |partition| partition.id);
             return rejected(self.shutting_down(partition));
         }
-        let first = owner.map(|partition| (partition.id, self.target(partition, &prepared.kind, 0)));
+        let first = owner.map(|partition| (partition.id, self.target(partition, &prepared.request, 0)));
         if let Some((_, Target::Local(group))) = &first
-            && let Some(outcome) = local::read_at_once(group, &prepared.kind)
+            && let Some(outcome) = local::read_at_once(group, &prepared.request)
         {
             return std::future::ready((Ok(outcome), Attempts::default())).boxed();
         }
         // Only the first attempt begins before this returns.
         let pending = first
-            .map(|(id, target)| self.begin_attempt(context, &prepared.permit, id, target, &prepared.kind));
+            .map(|(id, target)| self.begin_attempt(context, &prepared.permit, id, target, &prepared.request));
         let pending = (pending, map.revision());
         let router = Arc::clone(self);
         let context = context.clone();
@@ -91,7 +91,7 @@ impl Router {
                 .retry_until_done(context, &prepared, bucket, pending, &mut attempts, &mut unknown)
                 .await;
             match unknown {
-                Some(unknown) => (retry::after_unknown(result, &prepared.kind, unknown), attempts),
+                Some(unknown) => (retry::after_unknown(result, &prepared.request, unknown), attempts),
                 None => (result, attempts),
             }
         }
@@ -107,8 +107,8 @@ impl Router {
         (mut pending, first_revision): (Option<PendingAttempt>, Revision),
         attempts: &mut Attempts,
         unknown: &mut Option<Failure>,
-    ) -> Result<ResultKind, Failure> {
-        let mut kind = Cow::Borrowed(&prepared.kind);
+    ) -> Result<PartitionResponse, Failure> {
+        let mut request = Cow::Borrowed(&prepared.request);
         let mut delay_ms = MIN_RETRY_DELAY_MS;
         let mut retries = 0;
         let mut redirects = 0;
@@ -120,16 +120,16 @@ impl Router {
                 partition = id;
                 attempts.count += 1;
                 attempts.forwarded_to = forwarded_to;
-                let outcome = match kind.is_write() {
+                let outcome = match request.is_write() {
                     true => attempt.await,
                     false => context.while_client_waits(attempt).await.unwrap_or(Attempt::Abandoned),
                 };
                 match outcome {
                     Attempt::Done(outcome) => return Ok(outcome),
                     Attempt::Failed(failure)
-                        if retry::may_resolve_outcome(&failure) && retries_unknown(&context, &kind) =>
+                        if retry::may_resolve_outcome(&failure) && retry::is_retried_by_node(&request) =>
                     {
-                        retry::count_attempt(kind.to_mut());
+                        retry::count_attempt(request.to_mut());
                         self.leader_hints.lock().remove(&id);
                         *unknown = Some(failure);
                     }
@@ -146,7 +146,7 @@ impl Router {
                         self.leader_hints.lock().remove(&id);
                     }
                     // The parts of the operation may now belong to different partitions.
-                    Attempt::MapChanged if prepared.kind.may_span_partitions() => {
+                    Attempt::MapChanged if prepared.request.may_span_partitions() => {
                         self.request_map_refresh();
                         return Err(failure::wrong_epoch(self.map_entries_for(prepared, id)));
                     }
@@ -155,7 +155,7 @@ impl Router {
                         self.wait_for_map_after(map_revision, Duration::from_millis(MAX_RETRY_DELAY_MS))
                             .await;
                         // After a change of the option and a split, no partition may own all keys.
-                        self.check_slots(prepared.table.id, &prepared.kind)?;
+                        self.check_slots(prepared.table.id, prepared.request.operation())?;
                         retry_now = true;
                     }
                 }
@@ -179,8 +179,8 @@ impl Router {
             }
             attempts.last_began = Some(clock::now());
             pending = map.owner_of(prepared.table.id, bucket).map(|partition| {
-                let target = self.target(partition, &kind, retries);
-                self.begin_attempt(&context, &prepared.permit, partition.id, target, &kind)
+                let target = self.target(partition, &request, retries);
+                self.begin_attempt(&context, &prepared.permit, partition.id, target, &request)
             });
         }
     }
@@ -204,9 +204,11 @@ impl Router {
 
     /// Selects the node for an attempt: this node if its replica can serve the request, otherwise
     /// the known leader. Every third attempt tries another replica, in turn.
-    fn target(&self, partition: &Partition, kind: &OperationKind, retries: usize) -> Target {
+    fn target(&self, partition: &Partition, request: &PartitionRequest, retries: usize) -> Target {
         // A retry does not use a stale replica: it may not know of a split yet and not own the key.
-        if let Some(group) = self.replica_for(partition, retries == 0 && kind.is_stale()) {
+        if let Some(group) = self
+            .replica_for(partition, retries == 0 && request.operation().is_some_and(OperationKind::is_stale))
+        {
             return Target::Local(group);
         }
         let local = self.parts.groups.get(partition.id);
@@ -229,13 +231,13 @@ impl Router {
         permit: &Permit,
         partition: PartitionId,
         target: Target,
-        kind: &OperationKind,
+        request: &PartitionRequest,
     ) -> PendingAttempt {
         let forwarded_to = match &target {
             Target::Remote(node) => Some(*node),
             Target::Local(_) | Target::Unknown => None,
         };
-        (partition, forwarded_to, self.attempt(context, permit, partition, target, kind))
+        (partition, forwarded_to, self.attempt(context, permit, partition, target, request))
     }
 
     fn attempt(
@@ -244,31 +246,29 @@ impl Router {
         permit: &Permit,
         partition: PartitionId,
         target: Target,
-        kind: &OperationKind,
+        request: &PartitionRequest,
     ) -> BoxFuture<'static, Attempt> {
         if context.has_client_left() {
             return std::future::ready(Attempt::Abandoned).boxed();
         }
-        let deadline = match kind {
-            OperationKind::Execute(request) if request.blocked_since_ms > 0 => {
-                context.deadline.min(clock::now() + BLOCKING_ATTEMPT_TIMEOUT)
-            }
-            _ => context.deadline,
+        let deadline = match request.may_block() {
+            true => context.deadline.min(clock::now() + BLOCKING_ATTEMPT_TIMEOUT),
+            false => context.deadline,
         };
-        let kind = || retry::with_waiting_time(kind, context.received_at.elapsed());
+        let request = || retry::with_waiting_time(request, context.received_at.elapsed());
         match target {
             Target::Unknown => std::future::ready(Attempt::Retry(None)).boxed(),
             Target::Local(group) => {
-                self.begin_local(&group, permit, kind(), deadline).map(from_local).boxed()
+                self.begin_local(&group, permit, request(), deadline).map(from_local).boxed()
             }
             Target::Remote(node) => {
                 let router = Arc::clone(self);
                 let context = context.clone().with_deadline(deadline);
-                let kind = kind();
+                let request = request();
                 let user = permit.user();
-                let operation = encoded(&kind);
-                let writes = kind.is_write();
-                let can_be_abandoned = writes && retries_unknown(&context, &kind);
+                let operation = request.encode_to_vec().into();
+                let writes = request.is_write();
+                let can_be_abandoned = writes && retry::is_retried_by_node(&request);
                 async move {
                     tokio::select! {
                         biased;
@@ -318,15 +318,14 @@ impl Router {
         };
         match self.parts.peers.forward(node, request).await {
             Ok(response) => {
-                match OperationResult::decode(response.result).ok().and_then(|done| done.result) {
+                let response =
+                    PartitionResponse::decode(response.result).ok().filter(|done| done.content.is_some());
+                match response.map(PartitionResponse::into_outcome) {
                     // The other node has dropped the response.
-                    Some(ResultKind::Failure(failure))
-                        if !writes && failure.reason() == Reason::OutcomeUnknown =>
-                    {
+                    Some(Err(failure)) if !writes && failure.reason() == Reason::OutcomeUnknown => {
                         Attempt::Retry(None)
                     }
-                    Some(ResultKind::Failure(failure)) => from_local(Err(failure.into())),
-                    Some(outcome) => Attempt::Done(outcome),
+                    Some(outcome) => from_local(outcome.map_err(LocalError::from)),
                     None if writes => Attempt::Failed(failure::outcome_unknown(
                         "the response of the other node cannot be decoded",
                     )),
@@ -342,24 +341,26 @@ impl Router {
     }
 
     /// Runs an operation that another node forwarded. It is never forwarded again.
-    pub async fn run_forwarded(&self, request: ForwardRequest) -> Result<ResultKind, Failure> {
-        let id = PartitionId(request.partition);
+    pub async fn run_forwarded(&self, forward: ForwardRequest) -> Result<PartitionResponse, Failure> {
+        let id = PartitionId(forward.partition);
         let _in_flight = self.in_flight.begin();
         if self.in_flight.is_closed() {
             return Err(failure::not_leader(id, None, String::new()));
         }
         self.parts.metrics.forwarded_here.inc();
-        let Some(kind) = Operation::decode(request.operation).ok().and_then(|result| result.operation) else {
+        let Some(request) =
+            PartitionRequest::decode(forward.operation).ok().filter(|known| known.content.is_some())
+        else {
             return Err(failure::invalid("this node does not support the type of a forwarded operation"));
         };
         let Some(group) = self.parts.groups.get(id) else {
             return Err(failure::not_leader(id, None, String::new()));
         };
-        let permit = self.admit_forwarded(&group, request.user, Demand::of(&kind, 0))?;
-        let deadline = clock::now() + Duration::from_millis(request.timeout_ms);
+        let permit = self.admit_forwarded(&group, forward.user, Demand::of(&request, 0))?;
+        let deadline = clock::now() + Duration::from_millis(forward.timeout_ms);
         let span =
-            request_metrics::begin_forwarded(self, request.trace.as_ref(), operation_label(&kind), &group);
-        let result = self.begin_local(&group, &permit, kind, deadline).await;
+            request_metrics::begin_forwarded(self, forward.trace.as_ref(), request_label(&request), &group);
+        let result = self.begin_local(&group, &permit, request, deadline).await;
         let result = result.map_err(|error| self.failure_of(id, error));
         if let Some(span) = span {
             span.end(
@@ -387,29 +388,19 @@ impl Router {
             LocalError::NotLeader(leader) => failure::not_leader(partition, leader, String::new()),
             LocalError::NoLeader => failure::not_leader(partition, None, String::new()),
             LocalError::WrongEpoch => failure::wrong_epoch(self.map_entries(self.map().partition(partition))),
+            LocalError::SnapshotEndsAt(_) => failure::snapshot_expired(),
             LocalError::Failed(failure) => failure,
         }
     }
 }
 
-/// Whether this node retries a write whose outcome is unknown. A gRPC client does that itself.
-fn retries_unknown(context: &Context, kind: &OperationKind) -> bool {
-    context.protocol != Protocol::Grpc && retry::is_repeatable(kind)
-}
-
-fn from_local(outcome: Result<ResultKind, LocalError>) -> Attempt {
+fn from_local(outcome: Result<PartitionResponse, LocalError>) -> Attempt {
     match outcome {
         Ok(outcome) => Attempt::Done(outcome),
         Err(LocalError::NotLeader(leader)) => Attempt::Retry(leader),
         Err(LocalError::NoLeader) => Attempt::Retry(None),
         Err(LocalError::WrongEpoch) => Attempt::MapChanged,
+        Err(LocalError::SnapshotEndsAt(_)) => Attempt::Failed(failure::snapshot_expired()),
         Err(LocalError::Failed(failure)) => Attempt::Failed(failure),
     }
-}
-
-/// Encodes an operation for another node.
-fn encoded(kind: &OperationKind) -> Bytes {
-    let mut out = BytesMut::with_capacity(kind.encoded_len());
-    kind.encode(&mut out);
-    out.freeze()
 }

@@ -9,7 +9,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use placement::{ClusterId, TableId};
 use prost::Message;
 use proto::failure::bad_cursor;
-use proto::v1::{Cursor, Failure, IndexPosition, QueryCursor, QueryRequest, ScanRequest};
+use proto::internal::{Cursor, IndexPosition, QueryCursor};
+use proto::v1::{Failure, QueryRequest, ScanRequest};
 
 use crate::config::MAX_KEY_SIZE;
 

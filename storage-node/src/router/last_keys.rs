@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::TableId;
-use proto::v1::{ScanPage, ScanPageRequest};
+use proto::internal::{ScanPage, ScanPageRequest};
 use state_machine::partition::read::key_hash;
 
 use super::scan::next_key;

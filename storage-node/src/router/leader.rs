@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use proto::OperationKind;
+use proto::internal::PartitionRequest;
 use proto::v1::{Failure, Reason};
 use state_machine::partition::execution::NoSpace;
 use tokio::time::Instant;
@@ -21,26 +22,26 @@ impl Router {
         &self,
         group: &Arc<Group>,
         permit: &Permit,
-        kind: OperationKind,
+        request: PartitionRequest,
         deadline: Instant,
     ) -> PendingResult {
-        if kind.is_write() {
+        if request.is_write() {
             self.update_settings(group);
         }
         // A Redis read that extends a TTL is a write too.
-        let may_write = kind.is_write() || matches!(kind, OperationKind::Execute(_));
+        let may_write = request.is_write() || request.execute().is_some();
         let no_space = may_write.then(|| self.no_space(group)).flatten();
-        if let Some(NoSpace { failure, .. }) = no_space.as_ref().filter(|_| kind.may_grow()) {
+        if let Some(NoSpace { failure, .. }) = no_space.as_ref().filter(|_| request.may_grow()) {
             match failure.reason() {
                 Reason::StorageQuota => self.parts.metrics.rejected_by_quota.inc(),
                 _ => self.parts.metrics.writes_rejected_disk.inc(),
             };
             // The evaluation would reject it too, but that takes a log entry.
-            if !may_succeed_in_part(&kind) {
+            if !may_succeed_in_part(&request) {
                 return std::future::ready(Err(LocalError::Failed(failure.clone()))).boxed();
             }
         }
-        local::begin(self, group, permit, kind, no_space.map(Box::new), deadline)
+        local::begin(self, group, permit, request, no_space.map(Box::new), deadline)
     }
 
     /// Why a partition must not grow. Only the leader decides, because all replicas' nodes report to it.
@@ -66,7 +67,8 @@ impl Router {
     }
 }
 
-fn may_succeed_in_part(kind: &OperationKind) -> bool {
-    matches!(kind, OperationKind::Execute(_))
-        || kind.may_span_partitions() && !kind.inner().all(OperationKind::may_grow)
+fn may_succeed_in_part(request: &PartitionRequest) -> bool {
+    let has_others =
+        |batch: &OperationKind| batch.may_span_partitions() && !batch.inner().all(OperationKind::may_grow);
+    request.execute().is_some() || request.operation().is_some_and(has_others)
 }

@@ -1,12 +1,11 @@
 //! Rejects requests by size or shape, before anything is done.
 
 use prost::Message;
-use proto::OperationKind;
-use proto::failure;
 use proto::v1::{
     BatchRequest, ContentKind, Failure, Limit, ModifyRequest, Operation, PutRequest, Renew, Replace,
     TxnRequest, compare::That, lifetime::Lasts, modify_request::Change,
 };
+use proto::{OperationKind, failure};
 use state_machine::json::filter::Filter;
 use state_machine::partition::{parts, patching};
 
@@ -23,7 +22,7 @@ pub struct Limits {
     pub batch_bytes: usize,
     /// The maximum number of items on a page of a scan.
     pub page_items: u64,
-    /// The maximum size of a page of a scan. The last item may exceed it.
+    /// The maximum size of a page of a scan, unless it has a single item.
     pub page_bytes: u64,
 }
 
@@ -31,7 +30,6 @@ impl Limits {
     /// Checks an operation and everything in it. Of a non-atomic batch it checks only the batch
     /// itself: the operations are checked one by one with [`Self::check_batched`].
     pub fn check(&self, kind: &OperationKind) -> Result<(), Failure> {
-        check_client_id(kind)?;
         match kind {
             OperationKind::Batch(batch) => self.check_batch(batch),
             OperationKind::Txn(txn) => self.check_txn(txn),
@@ -70,10 +68,9 @@ impl Limits {
                 change: Some(Change::Replace(Replace { content, .. })),
                 ..
             }) if ContentKind::try_from(*content).is_ok_and(ContentKind::is_collection) => {
-                return Err(failure::invalid("only Redis commands write collections"));
-            }
-            OperationKind::Clear(clear) if clear.last_bucket < clear.first_bucket => {
-                return Err(failure::invalid("the last bucket of a clear must not be before its first"));
+                return Err(failure::invalid(
+                    "`content` cannot be a collection: only Redis commands write those",
+                ));
             }
             OperationKind::Put(put) => self.check_value(&put.value)?,
             OperationKind::Modify(modify) => match &modify.change {
@@ -85,16 +82,16 @@ impl Limits {
                     self.check_value(patch)?;
                     patching::Patch::parse(change)?;
                 }
-                // A quiet renewal must extend the item's life.
+                // Watches would not learn of the deletion of the item.
                 Some(Change::Renew(renew)) if renew.keep_version && !has_ttl(renew) => {
-                    return Err(failure::invalid("a quiet renewal needs a TTL greater than zero"));
+                    return Err(failure::invalid("`renew.keep_version` needs a `lifetime` with `ttl_ms`"));
                 }
                 Some(Change::Take(_) | Change::Renew(_) | Change::Add(_)) => {}
-                None => return Err(failure::invalid("this node does not support the type of the change")),
+                None => return Err(failure::invalid("a modify needs a change, such as `add`")),
             },
             OperationKind::Copy(copy) => {
-                self.check_key(&copy.from)?;
-                self.check_key(&copy.to)?;
+                self.check_key(&copy.source)?;
+                self.check_key(&copy.destination)?;
             }
             _ => {}
         }
@@ -134,8 +131,7 @@ impl Limits {
                     Filter::parse(filter).map_err(|why| failure::invalid(why.to_string()))?;
                 }
                 Some(_) => {}
-                // A newer client may rely on it to guard the writes.
-                None => return Err(failure::invalid("this node does not support the type of a compare")),
+                None => return Err(failure::invalid("a compare needs a condition, such as `exists`")),
             }
         }
         let is_named = may_contain.is_some();
@@ -164,11 +160,7 @@ impl Limits {
     ) -> Result<(), Failure> {
         for (at, operation) in operations.iter().enumerate() {
             match &operation.operation {
-                None => {
-                    return Err(failure::invalid(format!(
-                        "this node does not support the type of operation {at}"
-                    )));
-                }
+                None => return Err(failure::invalid(format!("operation {at} is empty"))),
                 Some(kind) => self.check_inner(kind, may_contain).map_err(|mut failure| {
                     if let Some(name) = name {
                         failure.message = format!("{name}[{at}]: {}", failure.message);
@@ -181,7 +173,6 @@ impl Limits {
     }
 
     fn check_inner(&self, kind: &OperationKind, may_contain: Option<Inner>) -> Result<(), Failure> {
-        check_client_id(kind)?;
         match kind {
             OperationKind::Txn(txn) if may_contain == Some(Inner::Transactions) => {
                 self.check_txn_contents(txn, None)
@@ -190,10 +181,6 @@ impl Limits {
                 "batches and transactions cannot be nested like this: a non-atomic batch or a transaction may \
                  contain transactions, which contain neither",
             )),
-            OperationKind::Clear(_) => Err(failure::invalid("a batch or transaction cannot contain a clear")),
-            OperationKind::Execute(_) => {
-                Err(failure::invalid("a batch or transaction cannot contain Redis commands"))
-            }
             single => self.check_single(single),
         }
     }
@@ -218,16 +205,6 @@ fn count_of(txn: &TxnRequest) -> usize {
         operations.iter().map(inner).sum::<usize>()
     };
     txn.compares.len() + of_list(&txn.then) + of_list(&txn.otherwise)
-}
-
-/// A client id that could not be stored would cause every retry to be applied again.
-fn check_client_id(kind: &OperationKind) -> Result<(), Failure> {
-    match kind.retry() {
-        Some(retry) if retry.client.len() != 16 => {
-            Err(failure::invalid("the client id of a retry must have 16 bytes"))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// How many of these paths may select the same part of a value. Too many are an error.

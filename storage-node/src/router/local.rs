@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use placement::NodeId;
+use placement::{Bucket, NodeId};
 use proto::failure;
+use proto::internal::{PartitionRequest, PartitionResponse};
 use proto::v1::{Failure, Reason, error_detail::Detail};
-use proto::{OperationKind, ResultKind};
 use state_machine::engine::StateError;
 use state_machine::partition::CommandResult;
 use state_machine::partition::execution::{NoSpace, WriteRequest};
@@ -32,6 +32,8 @@ pub enum LocalError {
     NoLeader,
     /// The partition does not own the key.
     WrongEpoch,
+    /// The read snapshot of a page covers its buckets only up to this one.
+    SnapshotEndsAt(Bucket),
     /// The error for the client.
     Failed(Failure),
 }
@@ -90,7 +92,7 @@ impl From<StateError> for LocalError {
 }
 
 /// The future result of an operation.
-pub type PendingResult = BoxFuture<'static, Result<ResultKind, LocalError>>;
+pub type PendingResult = BoxFuture<'static, Result<PartitionResponse, LocalError>>;
 
 /// Begins an operation on a group. A write is in the group's queue when this returns. `no_space` says why the
 /// data must not grow.
@@ -98,35 +100,36 @@ pub fn begin(
     router: &Router,
     group: &Arc<Group>,
     permit: &Permit,
-    kind: OperationKind,
+    request: PartitionRequest,
     no_space: Option<Box<NoSpace>>,
     deadline: Instant,
 ) -> PendingResult {
-    if (kind.is_write() || matches!(kind, OperationKind::Execute(_))) && !group.is_leader() {
+    if (request.is_write() || request.execute().is_some()) && !group.is_leader() {
         group.timers().record_request();
         return std::future::ready(Err(LocalError::NotLeader(group.leader()))).boxed();
     }
-    match kind {
-        OperationKind::Execute(request) => {
-            commands::begin(router, group, permit, request, no_space, deadline)
-        }
-        kind if kind.is_write() => begin_write(group, kind, no_space, permit, deadline),
-        kind => reads::begin(group, kind, permit.user(), deadline),
+    if request.execute().is_some() {
+        return commands::begin(router, group, permit, request, no_space, deadline);
     }
+    if request.is_write() {
+        return begin_write(group, request, no_space, permit, deadline);
+    }
+    let read = request.into_operation().expect("all other requests are writes");
+    reads::begin(group, read, permit.user(), deadline)
 }
 
 /// Serves a read that need not wait. That is the common case.
-pub fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
-    match kind {
-        kind if kind.is_write() => None,
-        OperationKind::Execute(request) => commands::read_at_once(group, request),
-        kind => reads::read_at_once(group, kind),
+pub fn read_at_once(group: &Group, request: &PartitionRequest) -> Option<PartitionResponse> {
+    match request.execute() {
+        _ if request.is_write() => None,
+        Some(execute) => commands::read_at_once(group, execute).map(Into::into),
+        None => reads::read_at_once(group, request.operation()?).map(Into::into),
     }
 }
 
 fn begin_write(
     group: &Arc<Group>,
-    operation: OperationKind,
+    request: PartitionRequest,
     no_space: Option<Box<NoSpace>>,
     permit: &Permit,
     deadline: Instant,
@@ -134,25 +137,23 @@ fn begin_write(
     if group.applied().descriptor().is_none() {
         return std::future::ready(Err(LocalError::WrongEpoch)).boxed();
     }
-    group.count_operation(&operation, operation.encoded_len());
-    let write = WriteRequest::Operation { operation, user: permit.user().0, no_space };
+    if let Some(operation) = request.operation() {
+        group.count_operation(operation, operation.encoded_len());
+    }
+    let write = WriteRequest::Operation { request, user: permit.user().0, no_space };
     write_result(group.propose(write, permit.pending_write()), deadline).boxed()
 }
 
 async fn write_result(
     response: impl Future<Output = Result<CommandResult, GroupError>>,
     deadline: Instant,
-) -> Result<ResultKind, LocalError> {
+) -> Result<PartitionResponse, LocalError> {
     let Ok(response) = tokio::time::timeout_at(deadline, response).await else {
         let why = "the deadline passed before it was acknowledged";
         return Err(LocalError::Failed(failure::outcome_unknown(why)));
     };
     match response.map_err(LocalError::of)? {
-        CommandResult::Operation(result) => match result.result {
-            Some(ResultKind::Failure(failure)) => Err(failure.into()),
-            Some(outcome) => Ok(outcome),
-            None => Err(LocalError::Failed(failure::internal("a write had no result"))),
-        },
+        CommandResult::Operation(response) => Ok(response.into_outcome()?),
         _ => Err(LocalError::Failed(failure::internal("a write received the result of another command"))),
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::PartitionId;
-use proto::v1::Retry;
+use proto::internal::Retry;
 
 use crate::memory::UserId;
 use crate::seams::runtime;

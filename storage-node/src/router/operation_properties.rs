@@ -1,13 +1,15 @@
-//! What a node adds to [`proto::operation`]: the type of an operation in metrics, and the fields
-//! that it fills in before it proposes an operation.
+//! What a node adds to [`proto::request`]: the type of a request in metrics, and its environment.
 
 use commands::spec::Access;
 use placement::Table;
-use proto::OperationKind;
-use proto::v1::{CommandLine, Lifetime, lifetime::Lasts, modify_request::Change};
+use proto::internal::{CommandLine, OperationEnvironment, PartitionRequest};
+use proto::request::RequestKind;
+use proto::v1::Operation;
+use proto::{DEFAULT_READ_BYTES, OperationKind};
 use state_machine::partition::execution;
 
 use super::limits::Limits;
+use super::touch;
 use crate::observability::metrics::Operation as OperationLabel;
 
 /// The type of an operation in metrics.
@@ -21,12 +23,18 @@ pub(super) fn operation_label(kind: &OperationKind) -> OperationLabel {
         OperationKind::Txn(_) => OperationLabel::Txn,
         OperationKind::Modify(_) => OperationLabel::Modify,
         OperationKind::Copy(_) => OperationLabel::Copy,
-        OperationKind::Clear(_) => OperationLabel::Clear,
-        OperationKind::Execute(execute) => match &execute.commands[..] {
-            _ if execute.atomic => OperationLabel::Txn,
+    }
+}
+
+/// The type of a request in metrics.
+pub(super) fn request_label(request: &PartitionRequest) -> OperationLabel {
+    match request.execute() {
+        Some(execute) if execute.atomic => OperationLabel::Txn,
+        Some(execute) => match &execute.commands[..] {
             [line] => command_label(line),
             _ => OperationLabel::Batch,
         },
+        None => request.operation().map_or(OperationLabel::Clear, operation_label),
     }
 }
 
@@ -44,44 +52,34 @@ pub(super) fn command_label(line: &CommandLine) -> OperationLabel {
     }
 }
 
-/// Fills in the table's settings and the node's limits, and clears fields that the log does not
-/// need.
-pub(super) fn fill_in(kind: &mut OperationKind, table: &Table, limits: &Limits) {
-    // PUBLISH needs the name, to count the subscribers.
-    if !(matches!(kind, OperationKind::Execute(_)) && kind.is_write()) {
-        kind.table_mut().clear();
-    }
-    kind.inner_mut().for_each(|inner| fill_in(inner, table, limits));
-    match kind {
-        OperationKind::Put(put) => {
-            if put.ttl_ms == 0 {
-                put.ttl_ms = table.default_ttl_ms;
-            }
+/// Adds the table's settings and the node's limits. The leader needs the name of the table only for PUBLISH.
+pub(super) fn fill_in(request: &mut PartitionRequest, table: &Table, limits: &Limits, touch_ms: u64) {
+    match &mut request.content {
+        Some(RequestKind::Operation(Operation { operation: Some(operation) })) => {
+            operation.table_mut().clear();
+            touch::fill_in(operation, touch_ms);
+            request.environment = Some(OperationEnvironment {
+                default_ttl_ms: table.default_ttl_ms,
+                max_value_bytes: limits.value_bytes as u64,
+                max_read_bytes: match operation.max_read_bytes() {
+                    0 => DEFAULT_READ_BYTES,
+                    bytes => bytes,
+                },
+                read_limit_shares: 0,
+            });
         }
-        OperationKind::Modify(modify) => {
-            modify.max_bytes = limits.value_bytes as u64;
-            modify.default_ttl_ms = table.default_ttl_ms;
-            if let Some(Change::Replace(replace)) = &mut modify.change {
-                let default = Lifetime { lasts: Some(Lasts::TtlMs(table.default_ttl_ms)) };
-                if replace.lifetime.is_none() && table.default_ttl_ms > 0 {
-                    replace.lifetime = Some(default);
-                }
-            }
-        }
-        OperationKind::Execute(execute) => {
+        Some(RequestKind::Execute(execute)) => {
             let environment = execute.environment.get_or_insert_default();
             environment.any_keys &= table.allows_any_keys();
             environment.database = table.name.database();
             environment.default_ttl_ms = table.default_ttl_ms;
+            environment.touch_ms = touch_ms;
             environment.max_key_bytes = limits.key_bytes as u64;
             environment.max_value_bytes = limits.value_bytes as u64;
+            if !environment.writes {
+                execute.table.clear();
+            }
         }
-        OperationKind::Get(_)
-        | OperationKind::Exists(_)
-        | OperationKind::Delete(_)
-        | OperationKind::Batch(_)
-        | OperationKind::Txn(_)
-        | OperationKind::Copy(_)
-        | OperationKind::Clear(_) => {}
+        _ => {}
     }
 }

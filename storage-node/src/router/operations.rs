@@ -7,12 +7,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{Bucket, ClusterId, NodeId, PartitionId, Table};
-use proto::failure;
-use proto::v1::{
-    ExecuteEnvironment, ExecuteRequest, ExecuteResponse, Failure, Reason, Result as OperationResult,
-    TableSettings,
+use proto::internal::{
+    ExecuteEnvironment, ExecuteRequest, ExecuteResponse, PartitionRequest, PartitionResponse,
 };
-use proto::{OperationKind, ResultKind, TypedOperation};
+use proto::v1::{Failure, Reason, Result as OperationResult, Sequence, TableSettings};
+use proto::{OperationKind, TypedOperation, failure};
 use state_machine::meta::MapCache;
 use state_machine::partition::execution;
 use tokio::sync::watch;
@@ -28,7 +27,8 @@ use super::read_snapshots::ReadSnapshots;
 use super::redaction::Redaction;
 use super::request_metrics::{Attempts, RequestMetrics};
 use super::retry;
-use super::touch::{self, Touches};
+use super::scatter::BatchScope;
+use super::touch::Touches;
 use crate::admission::{Admission, Demand, Permit};
 use crate::memory::{Purpose, reserve_result};
 use crate::observability::Protocol;
@@ -85,28 +85,28 @@ pub struct Router {
 /// An admitted operation and its table.
 pub(super) struct PreparedOperation {
     pub(super) table: Table,
-    pub(super) kind: OperationKind,
+    pub(super) request: PartitionRequest,
     pub(super) permit: Permit,
     /// The digest of the script of each Redis command. Empty: no command runs a script.
     pub(super) script_digests: Vec<Option<String>>,
 }
 
 impl PreparedOperation {
-    pub(super) fn new(table: Table, kind: OperationKind, permit: Permit) -> Self {
-        let script_digests = match &kind {
-            OperationKind::Execute(request) if kind.may_grow() && execution::has_script(request) => {
-                request.commands.iter().map(|line| script_digest(&line.words)).collect()
+    pub(super) fn new(table: Table, request: PartitionRequest, permit: Permit) -> Self {
+        let script_digests = match request.execute() {
+            Some(execute) if request.may_grow() && execution::has_script(execute) => {
+                execute.commands.iter().map(|line| script_digest(&line.words)).collect()
             }
             _ => Vec::new(),
         };
-        Self { table, kind, permit, script_digests }
+        Self { table, request, permit, script_digests }
     }
 
     /// The bucket that determines the partition.
     pub(super) fn bucket(&self) -> Option<Bucket> {
-        match &self.kind {
-            OperationKind::Clear(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
-            kind => kind.first_key().map(|key| self.table.buckets.bucket_of_key(key)),
+        match self.request.clear_request() {
+            Some(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
+            None => self.request.first_key().map(|key| self.table.buckets.bucket_of_key(key)),
         }
     }
 }
@@ -115,9 +115,9 @@ impl PreparedOperation {
 pub(super) enum PrepareError {
     Rejected(Failure),
     /// The map cache does not have the table of this operation.
-    UnknownTable(OperationKind),
+    UnknownTable(PartitionRequest),
     /// The keys are in several slots, which the table does not allow according to the map cache.
-    CrossSlot(OperationKind),
+    CrossSlot(PartitionRequest),
 }
 
 /// What to do with an operation that could only be prepared after a map refresh. Later operations
@@ -137,7 +137,7 @@ impl From<Failure> for PrepareError {
 }
 
 /// The result of an operation, and the attempts at it.
-pub(super) type RoutedResult = (Result<ResultKind, Failure>, Attempts);
+pub(super) type RoutedResult = (Result<PartitionResponse, Failure>, Attempts);
 
 impl Router {
     /// Creates the router of a node.
@@ -207,26 +207,28 @@ impl Router {
         context: &Context,
         kind: OperationKind,
     ) -> BoxFuture<'static, OperationResult> {
-        if matches!(kind, OperationKind::Execute(_)) {
-            return std::future::ready(failure::invalid("a stream cannot contain Redis commands").into())
-                .boxed();
-        }
-        self.begin_measured(context, kind, AfterRefresh::Reject)
+        self.begin_measured(context, kind.into(), AfterRefresh::Reject, PartitionResponse::into_result)
     }
 
-    /// Runs the first of some Redis commands on the partition of their first key.
+    /// Runs the first of some Redis commands on the partition of their first key. `identity` is the request id and
+    /// the sequence number of the client, if it has any.
     pub async fn execute(
         self: &Arc<Self>,
         context: &Context,
         mut request: ExecuteRequest,
+        identity: (String, Option<Sequence>),
     ) -> Result<ExecuteResponse, Failure> {
         let any_keys = context.protocol != Protocol::RedisCluster;
         let mut environment = ExecuteEnvironment { any_keys, ..execution::describe(&request) };
         if matches!(context.caller, Caller::User(_)) {
             self.parts.access.policy().describe_caller(&context.caller, &request.table, &mut environment)?;
         }
+        let retry = retry::of_client(&context.caller, identity)?.filter(|_| environment.writes);
         request.environment = Some(environment);
-        self.run(context, request).await
+        let request = PartitionRequest { retry, ..request.into() };
+        ExecuteRequest::response(
+            self.begin_measured(context, request, AfterRefresh::Run, std::convert::identity).await,
+        )
     }
 
     /// Admits a request that reads no keys, or counts for no quota.
@@ -234,42 +236,44 @@ impl Router {
         self.parts.admission.authorize(context.protocol, &context.caller, action)?.admit_without_quota()
     }
 
-    fn begin_measured(
+    fn begin_measured<T: 'static>(
         self: &Arc<Self>,
         context: &Context,
-        kind: OperationKind,
+        request: PartitionRequest,
         after_refresh: AfterRefresh,
-    ) -> BoxFuture<'static, OperationResult> {
-        let mut metrics = RequestMetrics::of(self, &kind, context);
+        convert: fn(PartitionResponse) -> T,
+    ) -> BoxFuture<'static, T> {
+        let mut metrics = RequestMetrics::of(self, &request, context);
         let child = metrics.child_context(context);
         let context = &*child;
         let in_flight = self.in_flight.begin();
-        let redaction = Redaction::of(&self.parts.access, &context.caller, &kind);
+        let redaction = Redaction::of(&self.parts.access, &context.caller, &request);
         let prepared = if self.parts.access.knows_rights_of(&context.caller) {
-            self.prepare(context, kind)
+            self.prepare(context, request)
         } else {
             // The node receives the security mode together with the tables.
-            Err(PrepareError::UnknownTable(kind))
+            Err(PrepareError::UnknownTable(request))
         };
         let finish = move |metrics: RequestMetrics, (outcome, attempts): RoutedResult| {
             drop(in_flight);
-            let mut outcome = outcome.unwrap_or_else(ResultKind::Failure);
-            if let Some(redaction) = redaction {
-                redaction.apply(&mut outcome);
+            let mut outcome = outcome.unwrap_or_else(PartitionResponse::from);
+            if let (Some(redaction), Some(result)) = (redaction, outcome.result_mut()) {
+                redaction.apply(result);
             }
             metrics.end(&outcome, attempts);
-            outcome.into()
+            convert(outcome)
         };
         let outcome = match prepared {
             Ok(prepared) => self.begin_with_touches(context, prepared, &mut metrics),
             Err(PrepareError::Rejected(failure)) => {
                 std::future::ready((Err(failure), Attempts::default())).boxed()
             }
-            Err(PrepareError::UnknownTable(kind) | PrepareError::CrossSlot(kind)) => {
+            Err(PrepareError::UnknownTable(request) | PrepareError::CrossSlot(request)) => {
                 let router = Arc::clone(self);
                 let context = context.clone();
                 return Box::pin(async move {
-                    let result = router.run_after_refresh(&context, kind, after_refresh, &mut metrics).await;
+                    let result =
+                        router.run_after_refresh(&context, request, after_refresh, &mut metrics).await;
                     finish(metrics, result)
                 });
             }
@@ -282,7 +286,9 @@ impl Router {
         context: &Context,
         operation: O,
     ) -> Result<O::Response, Failure> {
-        O::response(self.begin_measured(context, operation.into(), AfterRefresh::Run).await)
+        O::response(
+            self.begin_measured(context, operation.into(), AfterRefresh::Run, std::convert::identity).await,
+        )
     }
 
     /// Begins an operation, and touches the items that it read afterwards.
@@ -293,22 +299,21 @@ impl Router {
         metrics: &mut RequestMetrics,
     ) -> BoxFuture<'static, RoutedResult> {
         let number = self.number(context, &mut prepared);
-        let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
+        let touches =
+            prepared.request.operation().and_then(|kind| Touches::of(prepared.table.name.as_str(), kind));
         let holder = prepared.permit.user().holder(Purpose::Reads(prepared.table.id));
-        let outcome = match prepared {
-            PreparedOperation { kind: OperationKind::Batch(batch), table, permit, .. } if !batch.atomic => {
-                self.scatter(context, &permit, &table, batch)
-                    .map(|outcome| (Ok(outcome), Attempts::default()))
-                    .boxed()
-            }
-            prepared => {
-                let prepared = Arc::new(prepared);
-                metrics.keep_commands(&prepared, context);
-                if prepared.script_digests.is_empty() {
-                    self.begin_routed(context, prepared)
-                } else {
-                    self.begin_with_scripts(context, prepared)
-                }
+        let outcome = if prepared.request.may_span_partitions() {
+            let (scope, operations) = BatchScope::of(prepared);
+            self.scatter(context, scope, operations)
+                .map(|batch| (Ok(batch.into()), Attempts::default()))
+                .boxed()
+        } else {
+            let prepared = Arc::new(prepared);
+            metrics.keep_commands(&prepared, context);
+            if prepared.script_digests.is_empty() {
+                self.begin_routed(context, prepared)
+            } else {
+                self.begin_with_scripts(context, prepared)
             }
         };
         if touches.is_none() && number.is_none() {
@@ -320,7 +325,8 @@ impl Router {
             let (mut outcome, attempts) = outcome.await;
             drop(number);
             // The values wait for the touches. Without memory for that, they are returned at once.
-            if let (Ok(outcome), Some(touches)) = (&mut outcome, touches)
+            if let (Ok(response), Some(touches)) = (&mut outcome, touches)
+                && let Some(outcome) = response.result_mut()
                 && let Ok(_memory) =
                     reserve_result(&router.admission().pools.requests, holder, outcome.encoded_len())
             {
@@ -347,7 +353,7 @@ impl Router {
 
     /// The client must not get NOSCRIPT after the loss of the only node that has its script.
     async fn cache_scripts(&self, user: &str, prepared: &PreparedOperation) {
-        let OperationKind::Execute(request) = &prepared.kind else { return };
+        let Some(request) = prepared.request.execute() else { return };
         for (line, digest) in request.commands.iter().zip(&prepared.script_digests) {
             let Some(digest) = digest else { continue };
             if let Some(source) = commands::scripts::source_of(&line.words) {
@@ -358,31 +364,27 @@ impl Router {
         }
     }
 
-    /// Completes the retry information of a write, and numbers it unless its client can.
+    /// Numbers a write that its client has not identified. A gRPC client decides itself whether that is worth a
+    /// stored response.
     fn number(&self, context: &Context, prepared: &mut PreparedOperation) -> Option<Number> {
-        retry::sanitize(&mut prepared.kind, context.protocol);
-        let mut number = None;
-        if context.protocol != Protocol::Grpc && prepared.kind.is_write() && prepared.kind.retry().is_none() {
-            let partition =
-                prepared.bucket().and_then(|bucket| Some(self.map().owner_of(prepared.table.id, bucket)?.id));
-            let kind = &mut prepared.kind;
-            let responses = if kind.may_span_partitions() { kind.inner().count().max(1) } else { 1 };
-            let may_block = matches!(kind, OperationKind::Execute(execute) if execute.blocked_since_ms > 0);
-            if let (Some(field), Some(partition)) = (kind.retry_mut(), partition) {
-                let (retry, next) =
-                    self.numbering.next(partition, prepared.permit.user(), responses, may_block);
-                (*field, number) = (Some(retry), Some(next));
-            }
+        let request = &prepared.request;
+        if context.protocol == Protocol::Grpc || request.retry.is_some() || !request.is_write() {
+            return None;
         }
-        retry::complete(&mut prepared.kind);
-        number
+        let partition = self.map().owner_of(prepared.table.id, prepared.bucket()?)?.id;
+        let batch = request.operation().filter(|batch| batch.may_span_partitions());
+        let responses = batch.map_or(1, |batch| batch.inner().count().max(1));
+        let (retry, number) =
+            self.numbering.next(partition, prepared.permit.user(), responses, request.may_block());
+        prepared.request.retry = Some(retry);
+        Some(number)
     }
 
     /// Continues with an operation whose table was not in the map cache, or did not allow its keys.
     async fn run_after_refresh(
         self: &Arc<Self>,
         context: &Context,
-        kind: OperationKind,
+        request: PartitionRequest,
         after_refresh: AfterRefresh,
         metrics: &mut RequestMetrics,
     ) -> RoutedResult {
@@ -391,25 +393,25 @@ impl Router {
         if let Err(failure) = access.wait_for_rights_of(&context.caller, context.deadline).await {
             return rejected(failure);
         }
-        if let Err(failure) = access.check_operation(context.protocol, &context.caller, &kind) {
+        if let Err(failure) = access.check_operation(context.protocol, &context.caller, &request) {
             return rejected(failure);
         }
-        let table = match self.find_table_or_refresh(context, kind.table()).await {
+        let table = match self.find_table_or_refresh(context, request.table()).await {
             Ok(table) => table.id,
             Err(failure) => return rejected(failure),
         };
-        if let Err(failure) = self.check_slots_or_refresh(context, table, &kind).await {
+        if let Err(failure) = self.check_slots_or_refresh(context, table, request.operation()).await {
             return rejected(failure);
         }
         match after_refresh {
             AfterRefresh::Reject => return rejected(failure::wrong_epoch(self.map_entries(None))),
             AfterRefresh::Run => {}
         }
-        match self.prepare(context, kind) {
+        match self.prepare(context, request) {
             Ok(prepared) => self.begin_with_touches(context, prepared, metrics).await,
             Err(PrepareError::Rejected(failure)) => rejected(failure),
             // The table was dropped in the meantime.
-            Err(PrepareError::UnknownTable(kind)) => rejected(failure::unknown_table(kind.table())),
+            Err(PrepareError::UnknownTable(request)) => rejected(failure::unknown_table(request.table())),
             Err(PrepareError::CrossSlot(_)) => rejected(failure::cross_slot()),
         }
     }
@@ -418,30 +420,31 @@ impl Router {
     pub(super) fn prepare(
         &self,
         context: &Context,
-        mut kind: OperationKind,
+        mut request: PartitionRequest,
     ) -> Result<PreparedOperation, PrepareError> {
         let authorized =
-            self.parts.admission.authorize_operation(context.protocol, &context.caller, &kind)?;
-        let table = match self.parts.limits.check(&kind).and_then(|()| self.find_table(kind.table())) {
+            self.parts.admission.authorize_operation(context.protocol, &context.caller, &request)?;
+        let checked = request.operation().map_or(Ok(()), |operation| self.parts.limits.check(operation));
+        let table = match checked.and_then(|()| self.find_table(request.table())) {
             Ok(table) => table,
             Err(failure) => {
                 // An invalid request has its cost too.
                 authorized.admit_without_quota()?;
                 let is_unknown = failure.reason() == Reason::UnknownTable;
-                return Err(if is_unknown { PrepareError::UnknownTable(kind) } else { failure.into() });
+                return Err(if is_unknown { PrepareError::UnknownTable(request) } else { failure.into() });
             }
         };
-        if self.check_slots(table.id, &kind).is_err() {
+        if self.check_slots(table.id, request.operation()).is_err() {
             authorized.admit_without_quota()?;
-            return Err(PrepareError::CrossSlot(kind));
+            return Err(PrepareError::CrossSlot(request));
         }
-        fill_in(&mut kind, &table, &self.parts.limits);
         let options = |settings: &TableSettings| (settings.max_rate, settings.touch_on_read_ms);
         let (max_rate, touch_on_read_ms) =
             self.map().stored_settings(table.id).map(options).unwrap_or_default();
-        let permit = authorized.admit(&table, max_rate, Demand::of(&kind, context.counted_operations))?;
-        touch::fill_in(&mut kind, touch_on_read_ms);
-        Ok(PreparedOperation::new(table, kind, permit))
+        let permit = authorized.admit(&table, max_rate, Demand::of(&request, context.counted_operations))?;
+        retry::identify(&mut request, &context.caller)?;
+        fill_in(&mut request, &table, &self.parts.limits, touch_on_read_ms);
+        Ok(PreparedOperation::new(table, request, permit))
     }
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use placement::{Bucket, BucketRange, NodeId, Partition, PartitionId};
 use proto::failure;
-use proto::v1::{
-    Failure, ForwardRequest, ForwardResponse, IndexPage, IndexPageRequest, ReadSnapshotRef, ScanPage,
-    ScanPageRequest,
+use proto::internal::{
+    ForwardRequest, ForwardResponse, IndexPage, IndexPageRequest, ReadSnapshotRef, ScanPage, ScanPageRequest,
 };
+use proto::v1::Failure;
 use tokio::time::Instant;
 
 use super::context::Context;
@@ -86,8 +86,8 @@ pub trait PageRequest: prost::Message + Clone + 'static {
     /// Extracts the page from another node's response.
     fn page_from(response: ForwardResponse) -> Option<Self::Page>;
 
-    /// The error in a response.
-    fn failure(page: &mut Self::Page) -> &mut Option<Failure>;
+    /// The fields of a response that take the place of its page: its failure, and the end of its snapshot.
+    fn errors(page: &mut Self::Page) -> (&mut Option<Failure>, &mut Option<u32>);
 }
 
 /// Implements [`PageRequest`] for a message. The messages have the same fields, but no common type.
@@ -145,8 +145,8 @@ macro_rules! page_request {
                 response.$field
             }
 
-            fn failure(page: &mut $page) -> &mut Option<Failure> {
-                &mut page.failure
+            fn errors(page: &mut $page) -> (&mut Option<Failure>, &mut Option<u32>) {
+                (&mut page.failure, &mut page.snapshot_ends_at)
             }
         }
     };
@@ -195,6 +195,7 @@ impl Router {
                 Ok(page) => return Ok(page),
                 Err(LocalError::WrongEpoch) => return Err(PageError::MapChanged),
                 Err(LocalError::Failed(failure)) => return Err(PageError::Failed(failure)),
+                Err(LocalError::SnapshotEndsAt(bucket)) => return Err(PageError::SnapshotEndsAt(bucket)),
                 Err(LocalError::NotLeader(other)) => leader = other,
                 // A node may already hold a read snapshot under this id, and no other node may
                 // create another one.
@@ -253,9 +254,11 @@ impl Router {
         };
         // A busy node responds without a page.
         let Some(mut page) = P::page_from(response) else { return Err(LocalError::NoLeader) };
-        match P::failure(&mut page).take() {
-            None => Ok(page),
-            Some(failure) => Err(failure.into()),
+        let (failure, snapshot_ends_at) = P::errors(&mut page);
+        match (failure.take(), *snapshot_ends_at) {
+            (None, None) => Ok(page),
+            (None, Some(bucket)) => Err(LocalError::SnapshotEndsAt(Bucket(bucket as u16))),
+            (Some(failure), _) => Err(failure.into()),
         }
     }
 
@@ -263,7 +266,7 @@ impl Router {
     pub async fn serve_forwarded_page<P: PageRequest>(&self, forward: ForwardRequest, request: P) -> P::Page {
         self.read_forwarded_page(forward, request).await.unwrap_or_else(|failure| {
             let mut page = P::Page::default();
-            *P::failure(&mut page) = Some(failure);
+            *P::errors(&mut page).0 = Some(failure);
             page
         })
     }
@@ -284,8 +287,14 @@ impl Router {
         let group = group.ok_or_else(|| failure::not_leader(id, None, String::new()))?;
         let permit = self.admit_forwarded(&group, forward.user, Demand::READ)?;
         let span = request_metrics::begin_forwarded(self, forward.trace.as_ref(), Operation::Scan, &group);
-        let result = request.read_local(self, &group, &permit, deadline).await;
-        let result = result.map_err(|error| self.failure_of(id, error));
+        let result = match request.read_local(self, &group, &permit, deadline).await {
+            Err(LocalError::SnapshotEndsAt(bucket)) => {
+                let mut page = P::Page::default();
+                *P::errors(&mut page).1 = Some(bucket.0.into());
+                Ok(page)
+            }
+            result => result.map_err(|error| self.failure_of(id, error)),
+        };
         if let Some(span) = span {
             span.end(result.as_ref().err().map_or(Outcome::Done, request_metrics::failure_label));
         }

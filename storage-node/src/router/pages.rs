@@ -15,8 +15,9 @@ use futures::stream::{self, StreamExt};
 use placement::slot::has_tag;
 use placement::{Bucket, BucketRange, ClusterId, Partition, PartitionId, Table, TableId};
 use prost::Message;
-use proto::failure;
-use proto::v1::{Failure, IndexPage, IndexPosition, Item, QueryPlan, QueryResponse};
+use proto::internal::{IndexPage, IndexPosition};
+use proto::v1::{Failure, Item, QueryPlan, QueryResponse};
+use proto::{DEFAULT_READ_BYTES, failure};
 
 use super::context::Context;
 use super::cursor::CursorPosition;
@@ -27,6 +28,7 @@ use super::request_metrics::RequestMetrics;
 use super::table_lookup::AdmittedRead;
 use crate::admission::Permit;
 use crate::memory::{PartialResults, Purpose};
+use crate::observability::Protocol;
 use crate::seams::runtime;
 
 /// Each partition returns a little more than its share, so that most pages need one round of
@@ -216,7 +218,7 @@ impl Router {
         }
         let PageScope { limit, reverse, .. } = read.request.scope();
         let max_items = self.limits().page_items;
-        let max_bytes = self.limits().page_bytes;
+        let max_bytes = self.page_bytes(context);
         let limit = if limit == 0 { max_items } else { limit.min(max_items) };
         let map = self.map();
         let partitions = map.map().partitions_of(table);
@@ -252,11 +254,12 @@ impl Router {
                 None => true,
             };
             while let Some(part) = next_part(&mut parts, reverse) {
-                if merged.items.len() as u64 == limit || merged.bytes >= max_bytes {
+                let bytes = merged.bytes + part.items.front().map_or(0, |(_, item)| item_bytes(item));
+                if merged.items.len() as u64 == limit || bytes > max_bytes && !merged.items.is_empty() {
                     return Ok(MergedPage { last: last_item, ..merged });
                 }
                 let Some((position, item)) = part.items.pop_front_if(is_next) else { break };
-                merged.bytes += item_bytes(&item);
+                merged.bytes = bytes;
                 last_item = Some(position);
                 merged.items.push(item);
             }
@@ -266,6 +269,11 @@ impl Router {
             }
         }
         Ok(merged)
+    }
+
+    fn page_bytes(&self, context: &Context) -> u64 {
+        let max_bytes = if context.protocol == Protocol::Grpc { DEFAULT_READ_BYTES } else { u64::MAX };
+        self.limits().page_bytes.min(max_bytes)
     }
 
     /// Requests more items from every partition that has more but none buffered.
@@ -298,7 +306,7 @@ impl Router {
         merged.memory.grow_to(request_bytes).map_err(PageError::Failed)?;
         merged.plan.requests += pending.len() as u32;
         let mut pages = stream::iter(pending).buffer_unordered(MAX_CONCURRENT_PARTITIONS);
-        let max_bytes = self.limits().page_bytes;
+        let max_bytes = self.page_bytes(context);
         let mut buffered = buffered_bytes(parts);
         while let Some(result) = pages.next().await {
             let (index, page) = result?;
@@ -342,7 +350,7 @@ impl Router {
         match error {
             PageError::Failed(failure) => return Err(failure),
             PageError::SnapshotEndsAt(bucket) if boundaries.insert(bucket) => return Ok(()),
-            PageError::SnapshotEndsAt(_) => return Err(failure::snapshot_expired(None)),
+            PageError::SnapshotEndsAt(_) => return Err(failure::snapshot_expired()),
             PageError::MapChanged if context.remaining().is_zero() => return Err(deadline_exceeded()),
             PageError::MapChanged => {}
         }
@@ -351,9 +359,9 @@ impl Router {
     }
 }
 
-/// The size that an item counts as on a page.
+/// The size that an item counts as on a page. Its encoding is never larger.
 fn item_bytes(item: &Item) -> u64 {
-    (item.key.len() + item.value.len()) as u64 + 32
+    (item.key.len() + item.value.len()) as u64 + 64
 }
 
 fn buffered_bytes(parts: &[Part]) -> u64 {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::{ClusterId, Table, TableId};
 use proto::failure;
-use proto::v1::index_record::State;
-use proto::v1::{Failure, IndexPage, IndexPageRequest, IndexPosition, QueryPlan, QueryRequest};
+use proto::internal::index_record::State;
+use proto::internal::{IndexPage, IndexPageRequest, IndexPosition};
+use proto::v1::{Failure, QueryPlan, QueryRequest};
 use state_machine::index::bounds::{ValueRange, ranges_of};
 use state_machine::index::{Definition, plan};
 use state_machine::partition::indexes::{percent, read_record};
@@ -102,7 +103,8 @@ pub(super) async fn read_local(
         router.update_settings(group);
     }
     pages::read_page(router, group, permit, request.scope(), deadline, move |source| {
-        let settings = source.group.applied().settings().unwrap_or_default();
+        let settings =
+            source.group.applied().settings().and_then(|settings| settings.table).unwrap_or_default();
         let index = settings.indexes.iter().find(|index| index.id == request.index);
         let Some(definition) = index.and_then(|index| Definition::parse(index).ok()) else {
             return Err(match settings.version < request.settings_version {

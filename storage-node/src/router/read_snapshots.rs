@@ -22,9 +22,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use placement::{Bucket, BucketRange, NodeId, PartitionId, TableId};
 use proto::failure;
-use proto::v1::{
-    Failure, Limit, ReadSnapshotRef, Reason, ScanPageRequest, error_detail::Detail, read_snapshot_ref::Action,
-};
+use proto::internal::{ReadSnapshotRef, ScanPageRequest, read_snapshot_ref::Action};
+use proto::v1::{Failure, Limit, Reason};
 use state_machine::engine::PinnedState;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::read::Clocks;
@@ -284,12 +283,9 @@ impl Router {
                 };
                 match result {
                     Ok(page) => return Ok(page),
-                    Err(LocalError::Failed(failure)) => match failure.details() {
-                        Some(Detail::SnapshotExpired(expired)) => {
-                            covered_up_to = covered_up_to.or(expired.covered_up_to);
-                        }
-                        _ => return Err(PageError::Failed(failure)),
-                    },
+                    Err(LocalError::SnapshotEndsAt(bucket)) => covered_up_to = covered_up_to.or(Some(bucket)),
+                    Err(LocalError::Failed(failure)) if is_lost(&failure) => {}
+                    Err(LocalError::Failed(failure)) => return Err(PageError::Failed(failure)),
                     Err(LocalError::WrongEpoch) => return Err(PageError::MapChanged),
                     Err(LocalError::NotLeader(_) | LocalError::NoLeader) => unavailable.push(node),
                 }
@@ -299,9 +295,9 @@ impl Router {
                 tokio::time::sleep(Duration::from_millis(runtime::random_between(20, 100))).await;
             }
         }
-        Err(match covered_up_to.and_then(|bucket| u16::try_from(bucket).ok()) {
-            Some(bucket) => PageError::SnapshotEndsAt(Bucket(bucket)),
-            None => PageError::Failed(failure::snapshot_expired(None)),
+        Err(match covered_up_to {
+            Some(bucket) => PageError::SnapshotEndsAt(bucket),
+            None => PageError::Failed(failure::snapshot_expired()),
         })
     }
 
@@ -392,9 +388,8 @@ impl SnapshotSource<'_> {
             (Err(_), Action::Create) => {
                 self.snapshots.hold(self.user, reference, pin()?, now).map_err(LocalError::Failed)
             }
-            (Err(up_to), Action::Use | Action::Release) => {
-                Err(LocalError::Failed(failure::snapshot_expired(up_to)))
-            }
+            (Err(up_to), Action::Use | Action::Release) => Err(up_to
+                .map_or_else(|| LocalError::Failed(failure::snapshot_expired()), LocalError::SnapshotEndsAt)),
         }
     }
 }

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use proto::internal::PartitionRequest;
 use proto::v1::error_detail::Detail;
 use proto::v1::{BatchResponse, TxnResponse};
-use proto::{OperationKind, ResultKind, failure};
+use proto::{ResultKind, failure};
 use state_machine::access::AccessPolicy;
 
 use crate::security::access::{AccessControl, Caller};
@@ -20,12 +21,12 @@ pub(super) struct Redaction {
 
 impl Redaction {
     /// None: the caller may see every result of this operation.
-    pub fn of(access: &AccessControl, caller: &Caller, kind: &OperationKind) -> Option<Self> {
-        if !matches!(caller, Caller::User(_)) || !kind.is_write() {
+    pub fn of(access: &AccessControl, caller: &Caller, request: &PartitionRequest) -> Option<Self> {
+        if !matches!(caller, Caller::User(_)) || !request.is_write() {
             return None;
         }
         let policy = access.policy();
-        let table = kind.table();
+        let table = request.table();
         let is_needed = !policy.may_read(caller, table, &[]);
         is_needed.then(|| Self { policy, caller: caller.clone(), table: table.to_owned() })
     }

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::NodeId;
-use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason, TraceContext};
-use proto::{Code, OperationKind, ResultKind};
+use prost::Message as _;
+use proto::internal::{ExecuteRequest, ExecuteResponse, PartitionRequest, PartitionResponse, TraceContext};
+use proto::v1::{Failure, Reason};
+use proto::{Code, ResultKind};
 use state_machine::partition::execution;
 use tokio::time::Instant;
 
 use super::ClientPresence;
 use super::context::Context;
 use super::local::reads::awaited_key;
-use super::operation_properties::{command_label, operation_label};
+use super::operation_properties::{command_label, operation_label, request_label};
 use super::operations::PreparedOperation;
 use super::operations::{Parts, Router};
 use super::pages::PagedRead;
@@ -69,20 +71,20 @@ pub(super) struct Attempts {
 
 impl RequestMetrics {
     /// For an operation that has just arrived.
-    pub fn of(router: &Arc<Router>, kind: &OperationKind, context: &Context) -> Self {
-        let mut metrics = Self::new(router, kind.table(), operation_label(kind), context);
-        match kind {
-            OperationKind::Batch(batch) if !batch.atomic => {
-                metrics.parts = kind.inner().map(operation_label).collect();
+    pub fn of(router: &Arc<Router>, request: &PartitionRequest, context: &Context) -> Self {
+        let mut metrics = Self::new(router, request.table(), request_label(request), context);
+        match (request.operation(), request.execute()) {
+            (Some(batch), _) if batch.may_span_partitions() => {
+                metrics.parts = batch.inner().map(operation_label).collect();
             }
-            OperationKind::Execute(execute) if !execute.atomic && execute.commands.len() > 1 => {
+            (_, Some(execute)) if !execute.atomic && execute.commands.len() > 1 => {
                 metrics.parts = execute.commands.iter().map(command_label).collect();
             }
-            _ => metrics.waits = awaited_key(kind).is_some(),
+            (operation, _) => metrics.waits = operation.and_then(awaited_key).is_some(),
         }
         if router.parts.slow.is_on() {
-            metrics.key = kind.first_key().cloned().unwrap_or_default();
-            metrics.bytes = kind.encoded_len();
+            metrics.key = request.first_key().cloned().unwrap_or_default();
+            metrics.bytes = request.encoded_len();
         }
         metrics
     }
@@ -128,40 +130,40 @@ impl RequestMetrics {
 
     /// Keeps a request until its end, if it has Redis commands.
     pub fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>, context: &Context) {
-        if matches!(prepared.kind, OperationKind::Execute(_)) {
+        if prepared.request.execute().is_some() {
             let prepared = Arc::clone(prepared);
             self.commands = Some(RedisCommands { prepared, client: context.client.clone(), slowest: 0 });
         }
     }
 
     /// Records the result.
-    pub fn end(mut self, outcome: &ResultKind, attempts: Attempts) {
-        if let ResultKind::Execute(response) = outcome
+    pub fn end(mut self, outcome: &PartitionResponse, attempts: Attempts) {
+        if let Some(response) = outcome.execute()
             && response.blocked.is_none()
         {
             self.record_commands(response);
         }
-        match outcome {
-            ResultKind::Batch(batch) if !self.parts.is_empty() => {
+        match (outcome.result(), outcome.execute()) {
+            (Some(ResultKind::Batch(batch)), _) if !self.parts.is_empty() => {
                 for (kind, result) in self.parts.iter().zip(&batch.results) {
-                    let result = result.result.as_ref().map_or(OutcomeLabel::Failed, outcome_label);
+                    let result = result.result.as_ref().map_or(OutcomeLabel::Failed, result_label);
                     self.table.count(self.protocol, *kind, result);
                 }
                 self.record_duration(OutcomeLabel::Done, attempts);
             }
-            ResultKind::Exists(_) if self.waits => {
+            (Some(ResultKind::Exists(_)), _) if self.waits => {
                 self.table.count(self.protocol, self.kind, OutcomeLabel::Done);
             }
             // The time of a blocked command is no latency.
-            ResultKind::Execute(response) if response.blocked.is_some() => {}
-            ResultKind::Execute(response) if !self.parts.is_empty() => {
+            (_, Some(response)) if response.blocked.is_some() => {}
+            (_, Some(response)) if !self.parts.is_empty() => {
                 self.parts.truncate(response.replies.len());
                 for (kind, reply) in self.parts.iter().zip(&response.replies) {
                     self.table.count(self.protocol, *kind, reply_label(reply));
                 }
                 self.record_duration(OutcomeLabel::Done, attempts);
             }
-            outcome => self.finish(outcome_label(outcome), attempts),
+            _ => self.finish(outcome_label(outcome), attempts),
         }
     }
 
@@ -222,7 +224,7 @@ impl RequestMetrics {
 
 impl RedisCommands {
     fn request(&self) -> Option<&ExecuteRequest> {
-        if let OperationKind::Execute(request) = &self.prepared.kind { Some(request) } else { None }
+        self.prepared.request.execute()
     }
 
     fn slowest_words(&self) -> &[Bytes] {
@@ -263,13 +265,16 @@ pub(super) fn begin_forwarded(
     Some(span)
 }
 
-pub(super) fn outcome_label(outcome: &ResultKind) -> OutcomeLabel {
-    match outcome {
+pub(super) fn outcome_label(outcome: &PartitionResponse) -> OutcomeLabel {
+    match outcome.execute().map(|response| (&response.replies[..], &response.aborted)) {
+        Some(([reply], _) | (_, reply)) => reply_label(reply),
+        None => outcome.result().map_or(OutcomeLabel::Done, result_label),
+    }
+}
+
+fn result_label(result: &ResultKind) -> OutcomeLabel {
+    match result {
         ResultKind::Failure(failure) => failure_label(failure),
-        ResultKind::Execute(response) => match &response.replies[..] {
-            [only] => reply_label(only),
-            _ => reply_label(&response.aborted),
-        },
         _ => OutcomeLabel::Done,
     }
 }
@@ -280,8 +285,11 @@ fn reply_label(reply: &[u8]) -> OutcomeLabel {
 
 pub(super) fn failure_label(failure: &Failure) -> OutcomeLabel {
     match (failure.reason(), failure.row().grpc) {
+        // A client that competes for a key expects this outcome.
+        (Reason::ConditionNotMet, _) => OutcomeLabel::Done,
         (Reason::OutcomeUnknown, _) => OutcomeLabel::Unknown,
         (Reason::NotLeader | Reason::WrongEpoch, _) => OutcomeLabel::Redirected,
+        (Reason::ForwardQueueFull, _) => OutcomeLabel::Rejected,
         (_, Code::Internal | Code::Unavailable | Code::DeadlineExceeded) => OutcomeLabel::Failed,
         _ => OutcomeLabel::Rejected,
     }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::{BucketRange, ClusterId, PartitionId, Table, TableId, after_prefix};
 use proto::failure;
-use proto::v1::read_snapshot_ref::Action;
-use proto::v1::{Failure, IndexHit, IndexPage, IndexPosition, ScanPage, ScanPageRequest, ScanRequest};
+use proto::internal::read_snapshot_ref::Action;
+use proto::internal::{IndexHit, IndexPage, IndexPosition, ScanPage, ScanPageRequest};
+use proto::v1::{Failure, ScanRequest};
 use state_machine::access::common_prefix;
 use state_machine::partition::read::{count_items, estimate_items, scan_page};
 use state_machine::partition::selection::Selection;
@@ -146,7 +147,8 @@ pub(super) async fn read_local(
         let map = router.map();
         let partition = map.partition(group.group).ok_or(LocalError::WrongEpoch)?;
         let updated =
-            tokio::time::timeout_at(deadline, group.start_history(map.settings(partition.table))).await;
+            tokio::time::timeout_at(deadline, group.start_history(map.settings(partition.table).into()))
+                .await;
         updated.map_err(|_| LocalError::Failed(deadline_exceeded()))?.map_err(LocalError::of_read)?;
     }
     if let Some(snapshot) = &request.snapshot

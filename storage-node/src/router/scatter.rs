@@ -18,16 +18,19 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use parking_lot::Mutex;
 use placement::{PartitionId, Table};
 use prost::Message as _;
-use proto::failure;
+use proto::internal::{OperationEnvironment, PartitionRequest, PartitionResponse, Retry};
 use proto::v1::{
-    BatchRequest, BatchResponse, Failure, GetResponse, Operation, Reason, Result as OperationResult,
+    BatchRequest, BatchResponse, Failure, GetResponse, Item, Operation, Reason, Result as OperationResult,
 };
-use proto::{OperationKind, ResultKind};
-use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
+use proto::{MAX_READ_BYTES, OperationKind, ResultKind, TypedOperation as _, failure};
+use state_machine::partition::operations::{
+    MAX_OPERATION_READ_BYTES, check_read_limit, counted_bytes, read_limit_failure,
+};
 use tokio::sync::Semaphore;
 
 use super::context::Context;
 use super::operations::{PreparedOperation, Router};
+use super::retry;
 use crate::admission::Permit;
 use crate::memory::{PartialResults, Purpose};
 use crate::seams::runtime;
@@ -38,6 +41,73 @@ const MAX_CONCURRENT_READS: usize = 8;
 const SMALL_RESULT_BYTES: usize = 512;
 /// The retry delay after the map has changed during a batch.
 const RETRY_DELAY_MS: (u64, u64) = (5, 20);
+/// The limit on the messages and details of all failures in a response.
+const MAX_FAILURE_BYTES: usize = 512 << 10;
+
+/// What all operations of a batch share.
+#[derive(Clone)]
+pub(super) struct BatchScope {
+    table: Table,
+    permit: Permit,
+    retry: Option<Retry>,
+    environment: OperationEnvironment,
+}
+
+impl BatchScope {
+    /// Takes a batch apart.
+    pub(super) fn of(
+        PreparedOperation { table, mut request, permit, .. }: PreparedOperation,
+    ) -> (Arc<Self>, Vec<Operation>) {
+        let scope = Self {
+            table,
+            permit,
+            retry: request.retry.take(),
+            environment: request.environment.unwrap_or_default(),
+        };
+        let Some(OperationKind::Batch(batch)) = request.into_operation() else {
+            return (Arc::new(scope), Vec::new());
+        };
+        (Arc::new(scope), batch.operations)
+    }
+
+    /// Divides the read limit among the partitions in which writes return items. A partition must reject such a write
+    /// before it is applied: afterwards, its result may be the only copy of a value.
+    fn with_shared_read_limit<'a>(
+        self: &Arc<Self>,
+        batches: impl Iterator<Item = &'a PartitionBatch>,
+    ) -> Arc<Self> {
+        let shares = batches.filter(|batch| batch.writes_return_items).count() as u32;
+        if shares <= 1 {
+            return Arc::clone(self);
+        }
+        let mut scope = Self::clone(self);
+        scope.environment.read_limit_shares =
+            self.environment.read_limit_shares.max(1).saturating_mul(shares);
+        Arc::new(scope)
+    }
+
+    /// The request for the operations with these indexes in the batch: a smaller batch, or a single operation.
+    fn prepare(&self, places: &[usize], kind: OperationKind) -> Arc<PreparedOperation> {
+        let retry = self.retry.as_ref().filter(|_| kind.is_write());
+        let mut positions = Vec::new();
+        if let Some(retry) = retry {
+            let single = Some(&kind).filter(|kind| !kind.may_span_partitions());
+            let operations = places.iter().zip(single.into_iter().chain(kind.inner()));
+            positions.extend(operations.map(|(place, kind)| retry::position_in_batch(retry, *place, kind)));
+        }
+        let mut request = PartitionRequest {
+            retry: retry.cloned(),
+            positions,
+            environment: Some(self.environment),
+            ..kind.into()
+        };
+        if !request.may_span_partitions() {
+            request.retry = request.retry_at(0);
+            request.positions.clear();
+        }
+        Arc::new(PreparedOperation::new(self.table.clone(), request, self.permit.clone()))
+    }
+}
 
 /// Operations for one partition, with their indexes in the batch.
 #[derive(Default)]
@@ -59,6 +129,7 @@ struct PartitionBatch {
     /// The keys that the batch writes. Only filled in if the batch also reads.
     written: HashSet<Bytes>,
     writes: SubBatch,
+    writes_return_items: bool,
     reads: SubBatch,
 }
 
@@ -68,23 +139,22 @@ impl Router {
     pub(super) fn scatter(
         self: &Arc<Self>,
         context: &Context,
-        permit: &Permit,
-        table: &Table,
-        batch: BatchRequest,
-    ) -> BoxFuture<'static, ResultKind> {
-        let count = batch.operations.len();
+        scope: Arc<BatchScope>,
+        operations: Vec<Operation>,
+    ) -> BoxFuture<'static, BatchResponse> {
+        let count = operations.len();
         let mut valid = Vec::with_capacity(count);
         let mut rejected = Vec::new();
-        for (index, operation) in batch.operations.into_iter().enumerate() {
-            let unknown = || failure::invalid("this node does not support the type of the operation");
-            let known = operation.operation.ok_or_else(unknown);
+        for (index, operation) in operations.into_iter().enumerate() {
+            let known = operation.operation.ok_or_else(|| failure::invalid("the operation is empty"));
             let known = known.and_then(|kind| self.limits().check_batched(&kind).map(|()| kind));
-            match known.and_then(|kind| self.check_slots(table.id, &kind).map(|()| kind)) {
+            match known.and_then(|kind| self.check_slots(scope.table.id, Some(&kind)).map(|()| kind)) {
                 Ok(kind) => valid.push((index, kind)),
                 Err(failure) => rejected.push((index, failure.into())),
             }
         }
-        let parts = self.begin_sub_batches(context, permit, table, valid);
+        let parts = self.begin_sub_batches(context, &scope, valid);
+        let max_read_bytes = scope.environment.max_read_bytes;
         async move {
             let mut results = vec![OperationResult::default(); count];
             for (index, result) in parts.await.into_iter().chain(rejected) {
@@ -92,8 +162,9 @@ impl Router {
                     *slot = result;
                 }
             }
-            refuse_what_is_too_much(&mut results);
-            BatchResponse { results, applied: true }.into()
+            enforce_read_limit(&mut results, max_read_bytes);
+            truncate_failures(&mut results);
+            BatchResponse { results }
         }
         .boxed()
     }
@@ -101,10 +172,10 @@ impl Router {
     fn begin_sub_batches(
         self: &Arc<Self>,
         context: &Context,
-        permit: &Permit,
-        table: &Table,
+        scope: &Arc<BatchScope>,
         operations: Vec<(usize, OperationKind)>,
     ) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
+        let BatchScope { table, permit, .. } = &**scope;
         let map = self.map();
         let mut of_partitions: BTreeMap<PartitionId, PartitionBatch> = BTreeMap::new();
         let mut routed = Vec::with_capacity(operations.len());
@@ -128,8 +199,10 @@ impl Router {
             let batch = of_partitions.entry(partition).or_default();
             let in_order = writes
                 || !batch.written.is_empty() && kind.keys().iter().any(|key| batch.written.contains(*key));
+            batch.writes_return_items |= writes && kind.returns_items();
             if in_order { batch.writes.push(index, kind) } else { batch.reads.push(index, kind) }
         }
+        let scope = &scope.with_shared_read_limit(of_partitions.values());
         let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
         let is_limited = of_partitions.len() > MAX_CONCURRENT_READS;
         let mut begun = Vec::with_capacity(of_partitions.len());
@@ -145,23 +218,22 @@ impl Router {
         };
         for batch in of_partitions.into_values() {
             if !batch.writes.places.is_empty() {
-                push(self.begin_sub_batch(context, permit, table, batch.writes));
+                push(self.begin_sub_batch(context, scope, batch.writes));
             }
             if batch.reads.places.is_empty() {
                 continue;
             }
             if !is_limited {
-                push(self.begin_sub_batch(context, permit, table, batch.reads));
+                push(self.begin_sub_batch(context, scope, batch.reads));
                 continue;
             }
             let router = Arc::clone(self);
             let context = context.clone();
-            let table = table.clone();
             let turns = Arc::clone(&turns);
-            let permit = permit.clone();
+            let scope = Arc::clone(scope);
             let read = async move {
                 let _turn = turns.acquire().await;
-                router.begin_sub_batch(&context, &permit, &table, batch.reads).await
+                router.begin_sub_batch(&context, &scope, batch.reads).await
             };
             push(read.boxed());
         }
@@ -178,35 +250,36 @@ impl Router {
     fn begin_sub_batch(
         self: &Arc<Self>,
         context: &Context,
-        permit: &Permit,
-        table: &Table,
+        scope: &Arc<BatchScope>,
         mut sub_batch: SubBatch,
     ) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
         if let ([place], [_]) = (sub_batch.places.as_slice(), sub_batch.operations.as_slice()) {
             let place = *place;
             let kind = sub_batch.operations.pop().and_then(|operation| operation.operation);
             let Some(kind) = kind else { return std::future::ready(Vec::new()).boxed() };
-            let done = self
-                .begin_routed(context, Arc::new(PreparedOperation::new(table.clone(), kind, permit.clone())));
+            let done = self.begin_routed(context, scope.prepare(&[place], kind));
             return done
-                .map(move |(outcome, _)| vec![(place, outcome.unwrap_or_else(ResultKind::Failure).into())])
+                .map(move |(outcome, _)| {
+                    vec![(place, outcome.map_or_else(Into::into, PartitionResponse::into_result))]
+                })
                 .boxed();
         }
         let SubBatch { mut places, operations } = sub_batch;
-        let mut prepared = prepare(permit, table, operations);
+        let mut prepared = scope.prepare(&places, batch_of(operations));
         let done = self.begin_routed(context, Arc::clone(&prepared));
         let router = Arc::clone(self);
         let context = context.clone();
+        let scope = Arc::clone(scope);
         async move {
-            let mut outcome = done.await.0;
+            let mut outcome = done.await.0.and_then(BatchRequest::response);
             let mut earlier = Vec::new();
-            while let Ok(ResultKind::Batch(response)) = &mut outcome
+            while let Ok(response) = &mut outcome
                 && can_continue(&response.results)
                 && !context.remaining().is_zero()
             {
                 let mut rest = SubBatch::default();
                 for ((place, kind), result) in
-                    places.into_iter().zip(prepared.kind.inner()).zip(response.results.drain(..))
+                    places.into_iter().zip(operations_of(&prepared)).zip(response.results.drain(..))
                 {
                     if is_deferred(&result) {
                         rest.push(place, kind.clone());
@@ -214,12 +287,16 @@ impl Router {
                         earlier.push((place, result));
                     }
                 }
-                (places, prepared) =
-                    (rest.places, prepare(&prepared.permit, &prepared.table, rest.operations));
-                outcome = router.begin_routed(&context, Arc::clone(&prepared)).await.0;
+                prepared = scope.prepare(&rest.places, batch_of(rest.operations));
+                places = rest.places;
+                outcome = router
+                    .begin_routed(&context, Arc::clone(&prepared))
+                    .await
+                    .0
+                    .and_then(BatchRequest::response);
             }
             let mut results: Vec<_> = match outcome {
-                Ok(ResultKind::Batch(response)) if response.results.len() == places.len() => {
+                Ok(response) if response.results.len() == places.len() => {
                     places.into_iter().zip(response.results).collect()
                 }
                 Ok(_) => refuse_all(places, &failure::mismatched_result()),
@@ -230,14 +307,14 @@ impl Router {
                         Duration::from_millis(runtime::random_between(RETRY_DELAY_MS.0, RETRY_DELAY_MS.1));
                     tokio::time::sleep(pause).await;
                     let mut retried = Vec::with_capacity(places.len());
-                    for (place, kind) in places.into_iter().zip(prepared.kind.inner()) {
+                    for (place, kind) in places.into_iter().zip(operations_of(&prepared)) {
                         // The table may no longer allow any keys.
-                        match router.check_slots(prepared.table.id, kind) {
+                        match router.check_slots(scope.table.id, Some(kind)) {
                             Ok(()) => retried.push((place, kind.clone())),
                             Err(failure) => earlier.push((place, failure.into())),
                         }
                     }
-                    router.begin_sub_batches(&context, &prepared.permit, &prepared.table, retried).await
+                    router.begin_sub_batches(&context, &scope, retried).await
                 }
                 Err(failure) => refuse_all(places, &failure),
             };
@@ -260,7 +337,9 @@ fn with_memory_limit(
             let held = match &result.result {
                 Some(ResultKind::Get(GetResponse { item: Some(item) })) => {
                     match memory.bytes() + item.value.len() {
-                        read if read > MAX_OPERATION_READ_BYTES => Err(read_limit_failure(read as u64)),
+                        read if read > MAX_OPERATION_READ_BYTES => {
+                            Err(read_limit_failure(MAX_READ_BYTES, read as u64))
+                        }
                         read => memory.grow_to(read),
                     }
                 }
@@ -284,9 +363,12 @@ fn with_memory_limit(
     }
 }
 
-fn prepare(permit: &Permit, table: &Table, operations: Vec<Operation>) -> Arc<PreparedOperation> {
-    let batch = BatchRequest { operations, ..BatchRequest::default() };
-    Arc::new(PreparedOperation::new(table.clone(), batch.into(), permit.clone()))
+fn batch_of(operations: Vec<Operation>) -> OperationKind {
+    BatchRequest { operations, ..BatchRequest::default() }.into()
+}
+
+fn operations_of(batch: &PreparedOperation) -> impl Iterator<Item = &OperationKind> {
+    batch.request.operation().into_iter().flat_map(OperationKind::inner)
 }
 
 /// Whether operations did not fit into their entry, and the results of the others are small enough to wait
@@ -303,15 +385,40 @@ fn refuse_all(places: Vec<usize>, failure: &Failure) -> Vec<(usize, OperationRes
     places.into_iter().map(|place| (place, failure.clone().into())).collect()
 }
 
-/// All results of a batch are sent in one message. Values that exceed its maximum size are replaced
-/// by an error.
-fn refuse_what_is_too_much(results: &mut [OperationResult]) {
-    let mut read = 0;
-    for result in results {
-        let Some(ResultKind::Get(GetResponse { item: Some(item) })) = &result.result else { continue };
-        read += item.value.len();
-        if read > MAX_OPERATION_READ_BYTES {
-            *result = read_limit_failure(read as u64).into();
+/// All results of a batch are sent in one message. Gets whose items exceed its limit are replaced by an error. The
+/// partitions have already limited the items of writes.
+fn enforce_read_limit(results: &mut [OperationResult], limit: u64) {
+    let is_get = |result: &OperationResult| matches!(result.result, Some(ResultKind::Get(_)));
+    let mut read: usize =
+        results.iter().filter(|result| !is_get(result)).map(|result| item_bytes(result, limit)).sum();
+    for result in results.iter_mut().filter(|result| is_get(result)) {
+        let bytes @ 1.. = item_bytes(result, limit) else { continue };
+        if let Err(over_limit) = check_read_limit(read, read + bytes, limit) {
+            *result = over_limit.into();
         }
+        read += bytes;
+    }
+}
+
+fn truncate_failures(results: &mut [OperationResult]) {
+    let failures = results.iter_mut().filter_map(|result| match &mut result.result {
+        Some(ResultKind::Failure(failure)) => Some(failure),
+        _ => None,
+    });
+    let failures: Vec<_> = failures.collect();
+    let max_bytes = MAX_FAILURE_BYTES / failures.len().max(1);
+    failures.into_iter().for_each(|failure| failure.truncate(max_bytes));
+}
+
+/// What the items of a result count towards the limit.
+fn item_bytes(result: &OperationResult, limit: u64) -> usize {
+    let of = |item: &Option<Item>| {
+        item.as_ref().map_or(0, |item| counted_bytes(&item.key, item.value.len(), limit))
+    };
+    match &result.result {
+        Some(ResultKind::Get(get)) => of(&get.item),
+        Some(ResultKind::Modify(modify)) => of(&modify.before),
+        Some(ResultKind::Txn(txn)) => txn.results.iter().map(|result| item_bytes(result, limit)).sum(),
+        _ => 0,
     }
 }

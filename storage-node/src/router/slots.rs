@@ -17,8 +17,10 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 impl Router {
     /// Checks the keys of an operation against the table's option in the current map. A rejection requests a
     /// refresh, because the option may just have been changed.
-    pub(super) fn check_slots(&self, table: TableId, kind: &OperationKind) -> Result<(), Failure> {
-        if !crosses_slots(kind) || self.map().map().tables.get(&table).is_some_and(Table::allows_any_keys) {
+    pub(super) fn check_slots(&self, table: TableId, kind: Option<&OperationKind>) -> Result<(), Failure> {
+        if !kind.is_some_and(crosses_slots)
+            || self.map().map().tables.get(&table).is_some_and(Table::allows_any_keys)
+        {
             return Ok(());
         }
         self.request_map_refresh();
@@ -30,7 +32,7 @@ impl Router {
         &self,
         context: &Context,
         table: TableId,
-        kind: &OperationKind,
+        kind: Option<&OperationKind>,
     ) -> Result<(), Failure> {
         if self.check_slots(table, kind).is_ok() {
             return Ok(());
@@ -65,7 +67,7 @@ mod tests {
         assert!(crosses_slots(&batch(true, ["a", "b"])));
         assert!(!crosses_slots(&batch(true, ["{t}a", "{t}b"])));
         assert!(!crosses_slots(&batch(false, ["a", "b"])));
-        let copy = CopyRequest { from: "a".into(), to: "b".into(), ..CopyRequest::default() };
+        let copy = CopyRequest { source: "a".into(), destination: "b".into(), ..CopyRequest::default() };
         assert!(crosses_slots(&OperationKind::Copy(copy)));
         let compares = vec![Compare { key: "a".into(), that: None }];
         let txn = TxnRequest { compares, otherwise: vec![put("b")], ..TxnRequest::default() };

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use placement::{Partition, PartitionId, Revision, Table, TableName};
-use proto::Right;
-use proto::convert;
-use proto::failure;
 use proto::v1::{Failure, Reason, WrongEpoch};
+use proto::{OperationKind, Right, convert, failure};
 
 use super::context::Context;
 use super::operations::{PreparedOperation, Router};
@@ -91,7 +89,8 @@ impl Router {
     /// keys.
     pub(super) fn map_entries_for(&self, prepared: &PreparedOperation, partition: PartitionId) -> WrongEpoch {
         let map = self.map();
-        let owners = prepared.kind.keys().into_iter().filter_map(|key| map.route(&prepared.table, key));
+        let keys = prepared.request.operation().into_iter().flat_map(OperationKind::keys);
+        let owners = keys.filter_map(|key| map.route(&prepared.table, key));
         let mut owners: Vec<&Partition> = owners.chain(map.partition(partition)).collect();
         owners.sort_by_key(|partition| partition.id);
         owners.dedup_by_key(|partition| partition.id);

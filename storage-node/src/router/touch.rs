@@ -12,7 +12,7 @@ use proto::v1::{
     GetResponse, Item, Lifetime, ModifyRequest, Renew, Result as OperationResult, lifetime::Lasts,
     modify_request::Change, renew::Only,
 };
-use proto::{OperationKind, ResultKind};
+use proto::{OperationKind, ResultKind, TypedOperation as _};
 use state_machine::partition::operations::is_worth_a_touch;
 
 use super::context::Context;
@@ -39,9 +39,6 @@ pub(super) fn fill_in(kind: &mut OperationKind, table_touch_ms: u64) {
         // Reads without the value, and stale reads, do not keep an item alive.
         OperationKind::Get(get) if get.without_value || get.stale => get.touch_ms = 0,
         OperationKind::Get(get) if get.touch_ms == 0 => get.touch_ms = table_touch_ms,
-        OperationKind::Execute(execute) => {
-            execute.environment.get_or_insert_default().touch_ms = table_touch_ms;
-        }
         _ => kind.inner_mut().for_each(|inner| fill_in(inner, table_touch_ms)),
     }
 }
@@ -110,9 +107,7 @@ async fn touch(router: &Arc<Router>, context: &Context, table: &str, request: To
     let system = Context { caller: Caller::System, ..context.clone() };
     let Ok(prepared) = router.prepare(&system, modify.into()) else { return };
     let (response, _) = router.begin_routed(context, Arc::new(prepared)).await;
-    if let Ok(ResultKind::Modify(response)) = response
-        && response.applied
-    {
+    if response.and_then(ModifyRequest::response).is_ok() {
         let gained = request.touch_ms.saturating_sub(item.ttl_ms.unwrap_or(0));
         item.expires_at_ms = item.expires_at_ms.map(|expires_at_ms| expires_at_ms.saturating_add(gained));
         item.ttl_ms = Some(request.touch_ms);

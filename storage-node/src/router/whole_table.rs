@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use placement::{Bucket, BucketRange, PartitionId, Table, after_prefix};
-use proto::Right;
-use proto::failure;
-use proto::v1::{ClearRequest, Failure, KeyCount, KeyCounting, Reason, ScanPage, ScanPageRequest};
+use proto::internal::{ClearRequest, ScanPage, ScanPageRequest};
+use proto::v1::{Failure, KeyCount, KeyCounting, Reason};
+use proto::{Right, failure};
 use state_machine::partition::ItemOrder;
 
 use super::context::Context;
@@ -273,7 +273,7 @@ impl Router {
         let mut first_bucket = u32::from(buckets.first.0);
         let last_bucket = u32::from(buckets.last.0);
         while first_bucket <= last_bucket {
-            let clear = ClearRequest { table: table.to_owned(), first_bucket, last_bucket, retry: None };
+            let clear = ClearRequest { table: table.to_owned(), first_bucket, last_bucket };
             match self.run(context, clear).await {
                 Ok(cleared) => first_bucket = cleared.last_bucket + 1,
                 Err(failure) if first_bucket == u32::from(buckets.first.0) => return Err(failure),

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use argon2::{Argon2, PasswordHash, PasswordVerifier};
 use parking_lot::{Mutex, RwLock};
+use proto::failure;
+use proto::internal::PartitionRequest;
 use proto::v1::credential::Kind;
 use proto::v1::{Credential, Failure, Reason, TokenIssuer};
-use proto::{OperationKind, failure};
 use sha2::{Digest, Sha256};
 use state_machine::access::{AccessPolicy, Login, SecurityMode};
 use subtle::ConstantTimeEq;
@@ -294,9 +295,9 @@ impl AccessControl {
         &self,
         protocol: Protocol,
         caller: &Caller,
-        kind: &OperationKind,
+        request: &PartitionRequest,
     ) -> Result<(), Failure> {
-        let checked = self.policy().check_operation(caller, kind);
+        let checked = self.policy().check_operation(caller, request);
         checked.inspect_err(|failure| self.record_refusal(protocol, None, caller, failure))
     }
 

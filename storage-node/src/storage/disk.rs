@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use proto::v1::DiskLevel;
+use proto::internal::DiskLevel;
 
 use super::compaction_headroom;
 

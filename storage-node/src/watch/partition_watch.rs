@@ -12,8 +12,9 @@ use std::sync::Arc;
 use placement::{BucketCount, BucketRange, PartitionId, TableId};
 use prost::Message as _;
 use proto::failure;
+use proto::internal::WatchPartitionRequest;
 use proto::v1::event::Kind;
-use proto::v1::{Event, Failure, Interest as Wire, WatchPartitionRequest};
+use proto::v1::{Event, Failure, Interest as Wire};
 use state_machine::change::{ChangeKind, OwnedChange};
 use state_machine::engine::{StateError, StateView};
 use state_machine::item::StoredItem;
@@ -417,7 +418,7 @@ impl PartitionWatch {
         let event =
             Event { revision: change.revision, partition: self.partition.id.0, clock_ms, ..Event::default() };
         if let ChangeKind::Message(message) = &change.kind {
-            return Some(Event { message: Some(Box::new(message.clone())), ..event });
+            return Some(message.clone().into_event(event));
         }
         let Some(key) = change.key().cloned() else {
             let slots = self.partition.bucket_count.slots_of(seen.bucket);

@@ -1,6 +1,7 @@
 //! A watch of a table: its interests, and a partition watch for each of the table's partitions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,10 +9,9 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use placement::{PartitionId, Table};
 use prost::Message as _;
-use proto::Right;
-use proto::failure;
 use proto::v1::interest::Which;
 use proto::v1::{BeginWatch, Failure, Interest as Wire, Limit, Reason, WatchResponse};
+use proto::{Right, failure};
 use state_machine::access::{AccessPolicy, common_prefix};
 use state_machine::meta::MapCache;
 use state_machine::partition::history::configured_retention;
@@ -47,7 +47,7 @@ const PARTITION_BYTES: usize = 2 << 10;
 const INTEREST_STEPS: usize = 16;
 /// How often a watch reports its position, unless the client requests another interval.
 const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-const PROGRESS_INTERVAL_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(300));
+pub const PROGRESS_INTERVALS_MS: RangeInclusive<u64> = 100..=300_000;
 /// The retry delay for a partition without a usable replica.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How many partitions are asked for their revision at the same time.
@@ -149,12 +149,14 @@ impl Watch {
         }
         if begin.with_items && !begin.token.is_empty() {
             return Err(failure::invalid(
-                "a watch can start with all items or resume from a token, but not both",
+                "`with_items` cannot be set with `token`: a watch either starts with all items, or resumes",
             ));
         }
         let progress = match begin.progress_ms {
             0 => DEFAULT_PROGRESS_INTERVAL,
-            ms => Duration::from_millis(ms).clamp(PROGRESS_INTERVAL_BOUNDS.0, PROGRESS_INTERVAL_BOUNDS.1),
+            ms => {
+                Duration::from_millis(ms.clamp(*PROGRESS_INTERVALS_MS.start(), *PROGRESS_INTERVALS_MS.end()))
+            }
         };
         let mut watch = Self {
             router: Arc::clone(router),
@@ -306,7 +308,10 @@ impl Watch {
         }
         let wanted = WatchedInterest::parse(&wire, self.router.limits().key_bytes)?;
         if self.interests.contains_key(&wire.id) {
-            return Err(failure::invalid(format!("interest {} exists already", wire.id)));
+            return Err(failure::invalid(format!(
+                "interest {} exists already: each needs its own `id`",
+                wire.id
+            )));
         }
         self.interest_bytes += wire.encoded_len();
         self.added.push(wire.id);
@@ -478,9 +483,7 @@ impl Watch {
         }
         let items_sent = has_given_items && self.pending_items.is_empty();
         if !events.is_empty() || items_sent {
-            if events.len() > self.max_events {
-                self.batch_bytes = events_bytes(&events);
-            }
+            self.batch_bytes = events_bytes(&events);
             self.buffered =
                 Some(BufferedEvents { partition, positions: before, events: events.into(), items_sent });
         }

@@ -17,8 +17,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::TableName;
 use proto::admin::Permission;
-use proto::v1::{Credential, ExecuteEnvironment, Failure, Grant, User};
-use proto::{OperationKind, Right, failure};
+use proto::internal::{ExecuteEnvironment, PartitionRequest};
+use proto::request::RequestKind;
+use proto::v1::{Credential, Failure, Grant, User};
+use proto::{Right, failure};
 use serde::{Deserialize, Serialize};
 
 use crate::partition::execution;
@@ -180,21 +182,22 @@ impl AccessPolicy {
     }
 
     /// Checks whether the caller may run this operation.
-    pub fn check_operation(&self, caller: &Caller, kind: &OperationKind) -> Result<(), Failure> {
+    pub fn check_operation(&self, caller: &Caller, request: &PartitionRequest) -> Result<(), Failure> {
         let Some(user) = self.user(caller)? else { return Ok(()) };
-        let table = kind.table();
+        let table = request.table();
         let permits = |prefix: &[u8], right: Right| permits(user, Action::Keys { table, prefix, right });
-        let is_permitted = match kind {
-            OperationKind::Execute(execute) => {
+        let is_permitted = match &request.content {
+            Some(RequestKind::Execute(execute)) => {
                 execute.watched.iter().all(|watched| permits(&watched.key, Right::Read))
                     && execute.commands.iter().all(|line| permits_command(user, table, &line.words))
             }
-            kind => kind.is_permitted(&permits),
+            Some(RequestKind::Clear(_)) => permits(&[], Right::Write),
+            _ => request.operation().is_some_and(|operation| operation.is_permitted(&permits)),
         };
         if is_permitted {
             return Ok(());
         }
-        let action = if kind.is_write() { "run this write on" } else { "run this read on" };
+        let action = if request.is_write() { "run this write on" } else { "run this read on" };
         Err(failure::permission_denied(user, &format!("{action} table {:?}", name_of(table))))
     }
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use placement::Bucket;
-use proto::v1::ChannelMessage;
+use proto::internal::ChannelMessage;
 
 use crate::item::StoredItem;
 use crate::tree_nodes::TreeNodeChange;

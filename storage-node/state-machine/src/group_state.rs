@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use placement::{Bucket, BucketRange, PartitionId};
 use prost::Message;
-use proto::v1::{CommandBatch, MetaCommand, command};
+use proto::internal::{CommandBatch, MetaCommand, command};
 
 use crate::LogPosition;
 use crate::engine::{Changes, StateEngine, StateError, StateResult, StateView};

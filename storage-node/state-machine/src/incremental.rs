@@ -13,8 +13,9 @@ use bytes::Bytes;
 use placement::{Bucket, BucketRange, PartitionId, TableId};
 use prost::Message;
 use proto::convert;
-use proto::v1::backup_change::Change;
-use proto::v1::{BackupChange, BackupTreeNodeChange, SavedHistory, TableRestore, TableSettings};
+use proto::internal::backup_change::Change;
+use proto::internal::{BackupChange, BackupTreeNodeChange, PartitionSettings, SavedHistory};
+use proto::v1::TableRestore;
 
 use crate::change::{ChangeKind, ChangeRef, ChangeSet};
 use crate::engine::{Changes, StateError, StateIterator, StateResult, StateView};
@@ -296,7 +297,7 @@ fn recorded_after(view: &dyn StateView, group: PartitionId) -> StateResult<Optio
     let Some(settings) = view.get(&keys::group_record(group, GroupRecord::Settings))? else {
         return Ok(None);
     };
-    let settings = TableSettings::decode(settings).map_err(|why| StateError::Damaged {
+    let settings = PartitionSettings::decode(settings).map_err(|why| StateError::Damaged {
         what: format!("the settings of partition {group}"),
         why: why.to_string(),
     })?;

@@ -122,8 +122,12 @@ impl StoredItem {
 
     /// The same without the value, but with its length.
     pub fn into_item_without_value(self, key: Bytes, clock_ms: u64) -> Item {
-        let size = self.collection().map_or(self.value.len() as u64, |header| header.length);
-        Item { value: Bytes::new(), size, ..self.into_raw_item(key, clock_ms) }
+        Item { value: Bytes::new(), size: self.size(), ..self.into_raw_item(key, clock_ms) }
+    }
+
+    /// The length of the value, or the number of elements of a collection.
+    pub fn size(&self) -> u64 {
+        self.collection().map_or(self.value.len() as u64, |header| header.length)
     }
 }
 

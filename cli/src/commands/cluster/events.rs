@@ -55,7 +55,7 @@ impl Events {
 }
 
 fn parse_kind(text: &str) -> Result<Kind, String> {
-    let kind = Kind::from_str_name(&text.to_ascii_uppercase()).filter(|kind| *kind != Kind::Unknown);
+    let kind = Kind::from_name(text).filter(|kind| *kind != Kind::Unknown);
     kind.ok_or_else(|| format!("there is no kind {text:?}: `trilith cluster events --help` lists all kinds"))
 }
 
@@ -93,7 +93,7 @@ pub(super) fn show_time(at_ms: u64) -> String {
 }
 
 fn kind_name(event: &ClusterEvent) -> String {
-    event.kind().as_str_name().to_ascii_lowercase()
+    event.kind().name()
 }
 
 #[cfg(test)]

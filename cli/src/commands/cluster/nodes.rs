@@ -163,7 +163,7 @@ fn problem_columns(problems: &[Problem]) -> Columns {
 }
 
 fn severity_name(problem: &Problem) -> String {
-    problem.severity().as_str_name().to_ascii_lowercase()
+    problem.severity().name()
 }
 
 /// Shows whether the cluster is balanced. Suggests a rebalance only if all nodes are alive.
@@ -179,7 +179,7 @@ fn balance(status: &StatusResponse) -> &'static str {
 
 /// The health, with the summary unless the list of problems has the reason.
 fn health(status: &StatusResponse) -> String {
-    let name = status.health().as_str_name().to_ascii_lowercase();
+    let name = status.health().name();
     match status.health() {
         Health::Healthy => good(&name),
         _ if status.local || status.problems.is_empty() => bad(&format!("{name}: {}", status.summary)),
@@ -189,7 +189,7 @@ fn health(status: &StatusResponse) -> String {
 
 /// The name of a node's state.
 pub fn state_name(entry: &NodeEntry) -> String {
-    entry.state().as_str_name().to_ascii_lowercase()
+    entry.state().name()
 }
 
 /// The name of a node.

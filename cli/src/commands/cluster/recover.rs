@@ -72,7 +72,8 @@ impl Recover {
         }
         let admin = global.connect().await?.admin();
         let plan = self.plan.unwrap_or(0);
-        let request = RecoverRequest { lost: self.lost.clone(), plan, accept_empty: self.accept_empty };
+        let request =
+            RecoverRequest { lost: self.lost.clone(), plan, accept_empty: self.accept_empty && plan != 0 };
         let response = admin.recover(request.clone()).await?;
         let nodes = admin.status(StatusRequest::default()).await?.nodes;
         // The plan is 0 if its recovery has started already.
@@ -81,7 +82,8 @@ impl Recover {
             out.show(|| plan_text(&response, &nodes, now_ms(), &next), || plan_json(&response, &nodes))?;
             return Ok(Exit::Done);
         }
-        let done = global.wait(await_recovered(&admin, RecoverRequest { plan: 0, ..request })).await?;
+        let planning = RecoverRequest { plan: 0, accept_empty: false, ..request };
+        let done = global.wait(await_recovered(&admin, planning)).await?;
         if done.is_none() {
             anyhow::bail!(
                 "the recovery is not complete yet; it continues. Run the same command to wait for it"

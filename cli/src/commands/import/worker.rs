@@ -111,17 +111,14 @@ impl Worker {
     async fn write(&self, operations: &[Operation]) -> Vec<Result<OperationResult, Error>> {
         let is_busy = |result: &Result<_, _>| matches!(result, Err(Error::Unavailable(_)));
         let mut written = self.tracker.counts().acknowledged();
-        let mut results = self.table.batch(operations.to_vec()).await.results;
+        let mut results = self.table.batch(operations.to_vec()).await;
         while results.iter().any(is_busy)
             && !*self.stop.borrow()
             && std::mem::replace(&mut written, self.tracker.counts().acknowledged()) < written
         {
             let busy = operations.iter().zip(&results).filter(|(_, result)| is_busy(result));
-            let retried = self
-                .table
-                .batch(busy.map(|(operation, _)| operation.clone()).collect::<Vec<_>>())
-                .await
-                .results;
+            let retried =
+                self.table.batch(busy.map(|(operation, _)| operation.clone()).collect::<Vec<_>>()).await;
             results
                 .iter_mut()
                 .filter(|result| is_busy(result))
@@ -150,7 +147,7 @@ impl Worker {
         if operations.len() > 1 {
             for (operation, result) in operations.iter().zip(&mut results) {
                 if exceeds_batch_limit(result) {
-                    let alone = self.table.batch(vec![operation.clone()]).await.results.pop();
+                    let alone = self.table.batch(vec![operation.clone()]).await.pop();
                     *result = alone.unwrap_or_else(|| Err(Error::Internal("no result".into())));
                 }
             }

@@ -66,7 +66,7 @@ impl FromStr for Index {
 
 /// Formats an index like its flag.
 pub fn format_index(index: &IndexSettings) -> String {
-    let kind = index.r#type().as_str_name().to_ascii_lowercase();
+    let kind = index.r#type().name();
     let unique = if index.unique { ",unique" } else { "" };
     let sparse = if index.sparse { ",sparse" } else { "" };
     format!("{}={}:{kind}{unique}{sparse}", index.name, index.path)

@@ -70,6 +70,6 @@ func run(ctx context.Context, db *trilith.Client, id string) error {
 	} else if item != nil {
 		fmt.Printf("%s: %s\n", id, item.Value) // The work, which must take less than 30 seconds.
 	}
-	_, _, err = db.BatchAtomic(ctx, trilith.Delete(job), trilith.Delete(claim))
+	_, err = db.BatchAtomic(ctx, trilith.Delete(job), trilith.Delete(claim))
 	return err
 }

@@ -12,34 +12,35 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-const (
-	adminFile = "trilith/v1/admin.proto"
-	goPackage = "trilith.dev/client/internal/wire"
-)
+const goPackage = "trilith.dev/client/internal/wire"
+
+// A program panics if it registers a name twice. With private names, it can use both the client and
+// its own stubs. The names of messages are not sent, except in the details of a status.
+var privateNames = strings.NewReplacer("trilith.v1", "trilith.client.wire", "trilith/v1/", "trilith/client/wire/")
 
 func main() {
 	log.SetFlags(0)
 	descriptors, plugin, folder := os.Args[1], os.Args[2], os.Args[3]
 	set := &descriptorpb.FileDescriptorSet{}
 	check(proto.Unmarshal(must(os.ReadFile(descriptors)), set))
+	check(prototext.Unmarshal([]byte(privateNames.Replace(string(must(prototext.Marshal(set))))), set))
 	request := &pluginpb.CodeGeneratorRequest{ProtoFile: set.File}
-	parameters := []string{"module=" + goPackage}
 	for _, file := range set.File {
 		file.Service = nil
-		if file.GetName() == adminFile {
+		file.Options = &descriptorpb.FileOptions{GoPackage: proto.String(goPackage)}
+		if filepath.Base(file.GetName()) == "admin.proto" {
 			keepOnly(file, "MapRequest", "MapResponse", "CreateTableRequest", "CreateTableResponse",
 				"AlterTableRequest", "AlterTableResponse", "DropTableRequest", "DropTableResponse",
 				"ListTablesRequest", "ListTablesResponse")
 		}
 		request.FileToGenerate = append(request.FileToGenerate, file.GetName())
-		parameters = append(parameters, "M"+file.GetName()+"="+goPackage)
 	}
-	request.Parameter = proto.String(strings.Join(parameters, ","))
 
 	command := exec.Command(plugin)
 	command.Stdin, command.Stderr = bytes.NewReader(must(proto.Marshal(request))), os.Stderr

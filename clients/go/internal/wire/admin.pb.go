@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: trilith/v1/admin.proto
+// source: trilith/client/wire/admin.proto
 
 package wire
 
@@ -24,25 +24,25 @@ const (
 type NodeState int32
 
 const (
-	NodeState_SERVING  NodeState = 0
-	NodeState_DRAINING NodeState = 1
-	NodeState_DRAINED  NodeState = 2
-	NodeState_REMOVED  NodeState = 3
+	NodeState_NODE_STATE_SERVING  NodeState = 0
+	NodeState_NODE_STATE_DRAINING NodeState = 1
+	NodeState_NODE_STATE_DRAINED  NodeState = 2
+	NodeState_NODE_STATE_REMOVED  NodeState = 3
 )
 
 // Enum value maps for NodeState.
 var (
 	NodeState_name = map[int32]string{
-		0: "SERVING",
-		1: "DRAINING",
-		2: "DRAINED",
-		3: "REMOVED",
+		0: "NODE_STATE_SERVING",
+		1: "NODE_STATE_DRAINING",
+		2: "NODE_STATE_DRAINED",
+		3: "NODE_STATE_REMOVED",
 	}
 	NodeState_value = map[string]int32{
-		"SERVING":  0,
-		"DRAINING": 1,
-		"DRAINED":  2,
-		"REMOVED":  3,
+		"NODE_STATE_SERVING":  0,
+		"NODE_STATE_DRAINING": 1,
+		"NODE_STATE_DRAINED":  2,
+		"NODE_STATE_REMOVED":  3,
 	}
 )
 
@@ -57,11 +57,11 @@ func (x NodeState) String() string {
 }
 
 func (NodeState) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_admin_proto_enumTypes[0].Descriptor()
+	return file_trilith_client_wire_admin_proto_enumTypes[0].Descriptor()
 }
 
 func (NodeState) Type() protoreflect.EnumType {
-	return &file_trilith_v1_admin_proto_enumTypes[0]
+	return &file_trilith_client_wire_admin_proto_enumTypes[0]
 }
 
 func (x NodeState) Number() protoreflect.EnumNumber {
@@ -70,7 +70,7 @@ func (x NodeState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeState.Descriptor instead.
 func (NodeState) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{0}
 }
 
 type BackupSource struct {
@@ -85,7 +85,7 @@ type BackupSource struct {
 
 func (x *BackupSource) Reset() {
 	*x = BackupSource{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[0]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -97,7 +97,7 @@ func (x *BackupSource) String() string {
 func (*BackupSource) ProtoMessage() {}
 
 func (x *BackupSource) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[0]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -110,7 +110,7 @@ func (x *BackupSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSource.ProtoReflect.Descriptor instead.
 func (*BackupSource) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *BackupSource) GetStore() string {
@@ -166,7 +166,7 @@ type TableRestore struct {
 
 func (x *TableRestore) Reset() {
 	*x = TableRestore{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[1]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -178,7 +178,7 @@ func (x *TableRestore) String() string {
 func (*TableRestore) ProtoMessage() {}
 
 func (x *TableRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[1]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -191,7 +191,7 @@ func (x *TableRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableRestore.ProtoReflect.Descriptor instead.
 func (*TableRestore) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *TableRestore) GetSource() *BackupSource {
@@ -327,7 +327,7 @@ type Addresses struct {
 
 func (x *Addresses) Reset() {
 	*x = Addresses{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[2]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +339,7 @@ func (x *Addresses) String() string {
 func (*Addresses) ProtoMessage() {}
 
 func (x *Addresses) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[2]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +352,7 @@ func (x *Addresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addresses.ProtoReflect.Descriptor instead.
 func (*Addresses) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Addresses) GetGrpc() string {
@@ -401,7 +401,7 @@ type NodeEntry struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Node             []byte                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Name             string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	State            NodeState              `protobuf:"varint,3,opt,name=state,proto3,enum=trilith.v1.NodeState" json:"state,omitempty"`
+	State            NodeState              `protobuf:"varint,3,opt,name=state,proto3,enum=trilith.client.wire.NodeState" json:"state,omitempty"`
 	Addresses        *Addresses             `protobuf:"bytes,4,opt,name=addresses,proto3" json:"addresses,omitempty"`
 	Zone             string                 `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
 	Host             string                 `protobuf:"bytes,6,opt,name=host,proto3" json:"host,omitempty"`
@@ -414,7 +414,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[3]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -426,7 +426,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[3]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -439,7 +439,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NodeEntry) GetNode() []byte {
@@ -460,7 +460,7 @@ func (x *NodeEntry) GetState() NodeState {
 	if x != nil {
 		return x.State
 	}
-	return NodeState_SERVING
+	return NodeState_NODE_STATE_SERVING
 }
 
 func (x *NodeEntry) GetAddresses() *Addresses {
@@ -514,7 +514,7 @@ type MapRequest struct {
 
 func (x *MapRequest) Reset() {
 	*x = MapRequest{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[4]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +526,7 @@ func (x *MapRequest) String() string {
 func (*MapRequest) ProtoMessage() {}
 
 func (x *MapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[4]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +539,7 @@ func (x *MapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapRequest.ProtoReflect.Descriptor instead.
 func (*MapRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *MapRequest) GetWatch() bool {
@@ -564,7 +564,7 @@ type TableEntry struct {
 	Restored         *TableRestore          `protobuf:"bytes,23,opt,name=restored,proto3" json:"restored,omitempty"`
 	MinPartitions    uint32                 `protobuf:"varint,21,opt,name=min_partitions,json=minPartitions,proto3" json:"min_partitions,omitempty"`
 	MaxPartitions    uint32                 `protobuf:"varint,22,opt,name=max_partitions,json=maxPartitions,proto3" json:"max_partitions,omitempty"`
-	Transactions     Transactions           `protobuf:"varint,24,opt,name=transactions,proto3,enum=trilith.v1.Transactions" json:"transactions,omitempty"`
+	Transactions     Transactions           `protobuf:"varint,24,opt,name=transactions,proto3,enum=trilith.client.wire.Transactions" json:"transactions,omitempty"`
 	Identity         uint64                 `protobuf:"fixed64,25,opt,name=identity,proto3" json:"identity,omitempty"`
 	AlteredMs        uint64                 `protobuf:"varint,26,opt,name=altered_ms,json=alteredMs,proto3" json:"altered_ms,omitempty"`
 	unknownFields    protoimpl.UnknownFields
@@ -573,7 +573,7 @@ type TableEntry struct {
 
 func (x *TableEntry) Reset() {
 	*x = TableEntry{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[5]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -585,7 +585,7 @@ func (x *TableEntry) String() string {
 func (*TableEntry) ProtoMessage() {}
 
 func (x *TableEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[5]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -598,7 +598,7 @@ func (x *TableEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableEntry.ProtoReflect.Descriptor instead.
 func (*TableEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TableEntry) GetTable() uint32 {
@@ -696,7 +696,7 @@ func (x *TableEntry) GetTransactions() Transactions {
 	if x != nil {
 		return x.Transactions
 	}
-	return Transactions_ONE_SLOT
+	return Transactions_TRANSACTIONS_ONE_SLOT
 }
 
 func (x *TableEntry) GetIdentity() uint64 {
@@ -727,7 +727,7 @@ type MapResponse struct {
 
 func (x *MapResponse) Reset() {
 	*x = MapResponse{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[6]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -739,7 +739,7 @@ func (x *MapResponse) String() string {
 func (*MapResponse) ProtoMessage() {}
 
 func (x *MapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[6]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -752,7 +752,7 @@ func (x *MapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapResponse.ProtoReflect.Descriptor instead.
 func (*MapResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MapResponse) GetCluster() []byte {
@@ -814,7 +814,7 @@ type CreateTableRequest struct {
 
 func (x *CreateTableRequest) Reset() {
 	*x = CreateTableRequest{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[7]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +826,7 @@ func (x *CreateTableRequest) String() string {
 func (*CreateTableRequest) ProtoMessage() {}
 
 func (x *CreateTableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[7]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +839,7 @@ func (x *CreateTableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTableRequest.ProtoReflect.Descriptor instead.
 func (*CreateTableRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CreateTableRequest) GetName() string {
@@ -914,7 +914,7 @@ type CreateTableResponse struct {
 
 func (x *CreateTableResponse) Reset() {
 	*x = CreateTableResponse{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[8]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +926,7 @@ func (x *CreateTableResponse) String() string {
 func (*CreateTableResponse) ProtoMessage() {}
 
 func (x *CreateTableResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[8]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -939,7 +939,7 @@ func (x *CreateTableResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTableResponse.ProtoReflect.Descriptor instead.
 func (*CreateTableResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CreateTableResponse) GetTable() *TableEntry {
@@ -964,7 +964,7 @@ type AlterTableRequest struct {
 
 func (x *AlterTableRequest) Reset() {
 	*x = AlterTableRequest{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[9]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -976,7 +976,7 @@ func (x *AlterTableRequest) String() string {
 func (*AlterTableRequest) ProtoMessage() {}
 
 func (x *AlterTableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[9]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -989,7 +989,7 @@ func (x *AlterTableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterTableRequest.ProtoReflect.Descriptor instead.
 func (*AlterTableRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AlterTableRequest) GetName() string {
@@ -1050,7 +1050,7 @@ type AlterTableResponse struct {
 
 func (x *AlterTableResponse) Reset() {
 	*x = AlterTableResponse{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[10]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1062,7 @@ func (x *AlterTableResponse) String() string {
 func (*AlterTableResponse) ProtoMessage() {}
 
 func (x *AlterTableResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[10]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1075,7 @@ func (x *AlterTableResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterTableResponse.ProtoReflect.Descriptor instead.
 func (*AlterTableResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AlterTableResponse) GetTable() *TableEntry {
@@ -1094,7 +1094,7 @@ type DropTableRequest struct {
 
 func (x *DropTableRequest) Reset() {
 	*x = DropTableRequest{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[11]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1106,7 @@ func (x *DropTableRequest) String() string {
 func (*DropTableRequest) ProtoMessage() {}
 
 func (x *DropTableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[11]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1119,7 @@ func (x *DropTableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropTableRequest.ProtoReflect.Descriptor instead.
 func (*DropTableRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DropTableRequest) GetName() string {
@@ -1137,7 +1137,7 @@ type DropTableResponse struct {
 
 func (x *DropTableResponse) Reset() {
 	*x = DropTableResponse{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[12]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1149,7 +1149,7 @@ func (x *DropTableResponse) String() string {
 func (*DropTableResponse) ProtoMessage() {}
 
 func (x *DropTableResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[12]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1162,7 +1162,7 @@ func (x *DropTableResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropTableResponse.ProtoReflect.Descriptor instead.
 func (*DropTableResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{12}
 }
 
 type ListTablesRequest struct {
@@ -1173,7 +1173,7 @@ type ListTablesRequest struct {
 
 func (x *ListTablesRequest) Reset() {
 	*x = ListTablesRequest{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[13]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1185,7 @@ func (x *ListTablesRequest) String() string {
 func (*ListTablesRequest) ProtoMessage() {}
 
 func (x *ListTablesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[13]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1198,7 @@ func (x *ListTablesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTablesRequest.ProtoReflect.Descriptor instead.
 func (*ListTablesRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{13}
 }
 
 type ListTablesResponse struct {
@@ -1210,7 +1210,7 @@ type ListTablesResponse struct {
 
 func (x *ListTablesResponse) Reset() {
 	*x = ListTablesResponse{}
-	mi := &file_trilith_v1_admin_proto_msgTypes[14]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1222,7 +1222,7 @@ func (x *ListTablesResponse) String() string {
 func (*ListTablesResponse) ProtoMessage() {}
 
 func (x *ListTablesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_admin_proto_msgTypes[14]
+	mi := &file_trilith_client_wire_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1235,7 @@ func (x *ListTablesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTablesResponse.ProtoReflect.Descriptor instead.
 func (*ListTablesResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_trilith_client_wire_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListTablesResponse) GetTables() []*TableEntry {
@@ -1245,19 +1245,18 @@ func (x *ListTablesResponse) GetTables() []*TableEntry {
 	return nil
 }
 
-var File_trilith_v1_admin_proto protoreflect.FileDescriptor
+var File_trilith_client_wire_admin_proto protoreflect.FileDescriptor
 
-const file_trilith_v1_admin_proto_rawDesc = "" +
+const file_trilith_client_wire_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x16trilith/v1/admin.proto\x12\n" +
-	"trilith.v1\x1a\x13trilith/v1/kv.proto\"y\n" +
+	"\x1ftrilith/client/wire/admin.proto\x12\x13trilith.client.wire\x1a\x1ftrilith/client/wire/table.proto\"y\n" +
 	"\fBackupSource\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x16\n" +
 	"\x06backup\x18\x03 \x01(\tR\x06backup\x12!\n" +
-	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\"\xfe\x03\n" +
-	"\fTableRestore\x120\n" +
-	"\x06source\x18\x01 \x01(\v2\x18.trilith.v1.BackupSourceR\x06source\x12\x14\n" +
+	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\"\x87\x04\n" +
+	"\fTableRestore\x129\n" +
+	"\x06source\x18\x01 \x01(\v2!.trilith.client.wire.BackupSourceR\x06source\x12\x14\n" +
 	"\x05table\x18\x02 \x01(\rR\x05table\x12\x14\n" +
 	"\x05start\x18\x03 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x04 \x01(\fR\x03end\x12\x1d\n" +
@@ -1283,12 +1282,12 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x04http\x18\x03 \x01(\tR\x04http\x12\x14\n" +
 	"\x05redis\x18\x04 \x01(\tR\x05redis\x12#\n" +
 	"\rredis_cluster\x18\x05 \x01(\tR\fredisCluster\x12\x12\n" +
-	"\x04text\x18\x06 \x01(\tR\x04text\"\xb9\x02\n" +
+	"\x04text\x18\x06 \x01(\tR\x04text\"\xcb\x02\n" +
 	"\tNodeEntry\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x15.trilith.v1.NodeStateR\x05state\x123\n" +
-	"\taddresses\x18\x04 \x01(\v2\x15.trilith.v1.AddressesR\taddresses\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x124\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x1e.trilith.client.wire.NodeStateR\x05state\x12<\n" +
+	"\taddresses\x18\x04 \x01(\v2\x1e.trilith.client.wire.AddressesR\taddresses\x12\x12\n" +
 	"\x04zone\x18\x05 \x01(\tR\x04zone\x12\x12\n" +
 	"\x04host\x18\x06 \x01(\tR\x04host\x12)\n" +
 	"\x10supports_version\x18\a \x01(\rR\x0fsupportsVersion\x12!\n" +
@@ -1296,7 +1295,7 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\t \x01(\x04R\x10memoryLimitBytes\"\"\n" +
 	"\n" +
 	"MapRequest\x12\x14\n" +
-	"\x05watch\x18\x01 \x01(\bR\x05watch\"\xdd\x04\n" +
+	"\x05watch\x18\x01 \x01(\bR\x05watch\"\x81\x05\n" +
 	"\n" +
 	"TableEntry\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x12\n" +
@@ -1307,46 +1306,46 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"partitions\x12\x1a\n" +
 	"\breplicas\x18\x05 \x01(\rR\breplicas\x12$\n" +
 	"\x0edefault_ttl_ms\x18\x06 \x01(\x04R\fdefaultTtlMs\x12\x14\n" +
-	"\x05owner\x18\a \x01(\tR\x05owner\x125\n" +
-	"\bsettings\x18\b \x01(\v2\x19.trilith.v1.TableSettingsR\bsettings\x12+\n" +
-	"\x11wanted_partitions\x18\x12 \x01(\rR\x10wantedPartitions\x122\n" +
-	"\arestore\x18\x14 \x01(\v2\x18.trilith.v1.TableRestoreR\arestore\x124\n" +
-	"\brestored\x18\x17 \x01(\v2\x18.trilith.v1.TableRestoreR\brestored\x12%\n" +
+	"\x05owner\x18\a \x01(\tR\x05owner\x12>\n" +
+	"\bsettings\x18\b \x01(\v2\".trilith.client.wire.TableSettingsR\bsettings\x12+\n" +
+	"\x11wanted_partitions\x18\x12 \x01(\rR\x10wantedPartitions\x12;\n" +
+	"\arestore\x18\x14 \x01(\v2!.trilith.client.wire.TableRestoreR\arestore\x12=\n" +
+	"\brestored\x18\x17 \x01(\v2!.trilith.client.wire.TableRestoreR\brestored\x12%\n" +
 	"\x0emin_partitions\x18\x15 \x01(\rR\rminPartitions\x12%\n" +
-	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\x12<\n" +
-	"\ftransactions\x18\x18 \x01(\x0e2\x18.trilith.v1.TransactionsR\ftransactions\x12\x1a\n" +
+	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\x12E\n" +
+	"\ftransactions\x18\x18 \x01(\x0e2!.trilith.client.wire.TransactionsR\ftransactions\x12\x1a\n" +
 	"\bidentity\x18\x19 \x01(\x06R\bidentity\x12\x1d\n" +
 	"\n" +
-	"altered_ms\x18\x1a \x01(\x04R\talteredMs\"\x89\x02\n" +
+	"altered_ms\x18\x1a \x01(\x04R\talteredMs\"\xa4\x02\n" +
 	"\vMapResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +
-	"\x06tables\x18\x03 \x03(\v2\x16.trilith.v1.TableEntryR\x06tables\x12:\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x127\n" +
+	"\x06tables\x18\x03 \x03(\v2\x1f.trilith.client.wire.TableEntryR\x06tables\x12C\n" +
 	"\n" +
-	"partitions\x18\x04 \x03(\v2\x1a.trilith.v1.PartitionEntryR\n" +
-	"partitions\x12+\n" +
-	"\x05nodes\x18\x05 \x03(\v2\x15.trilith.v1.NodeEntryR\x05nodes\x12+\n" +
-	"\x11unreachable_nodes\x18\x06 \x03(\fR\x10unreachableNodes\"\xb8\x02\n" +
+	"partitions\x18\x04 \x03(\v2#.trilith.client.wire.PartitionEntryR\n" +
+	"partitions\x124\n" +
+	"\x05nodes\x18\x05 \x03(\v2\x1e.trilith.client.wire.NodeEntryR\x05nodes\x12+\n" +
+	"\x11unreachable_nodes\x18\x06 \x03(\fR\x10unreachableNodes\"\xca\x02\n" +
 	"\x12CreateTableRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\rR\n" +
 	"partitions\x12\x1a\n" +
 	"\breplicas\x18\x03 \x01(\rR\breplicas\x12\x18\n" +
-	"\abuckets\x18\x04 \x01(\rR\abuckets\x122\n" +
-	"\aoptions\x18\x05 \x01(\v2\x18.trilith.v1.TableOptionsR\aoptions\x12\x14\n" +
+	"\abuckets\x18\x04 \x01(\rR\abuckets\x12;\n" +
+	"\aoptions\x18\x05 \x01(\v2!.trilith.client.wire.TableOptionsR\aoptions\x12\x14\n" +
 	"\x05owner\x18\x06 \x01(\tR\x05owner\x12\x12\n" +
-	"\x04wait\x18\a \x01(\bR\x04wait\x123\n" +
-	"\aindexes\x18\x14 \x03(\v2\x19.trilith.v1.IndexSettingsR\aindexes\x12%\n" +
-	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\"C\n" +
-	"\x13CreateTableResponse\x12,\n" +
-	"\x05table\x18\x01 \x01(\v2\x16.trilith.v1.TableEntryR\x05table\"\xdb\x02\n" +
+	"\x04wait\x18\a \x01(\bR\x04wait\x12<\n" +
+	"\aindexes\x18\x14 \x03(\v2\".trilith.client.wire.IndexSettingsR\aindexes\x12%\n" +
+	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\"L\n" +
+	"\x13CreateTableResponse\x125\n" +
+	"\x05table\x18\x01 \x01(\v2\x1f.trilith.client.wire.TableEntryR\x05table\"\xed\x02\n" +
 	"\x11AlterTableRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x122\n" +
-	"\aoptions\x18\x02 \x01(\v2\x18.trilith.v1.TableOptionsR\aoptions\x12\x1f\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
+	"\aoptions\x18\x02 \x01(\v2!.trilith.client.wire.TableOptionsR\aoptions\x12\x1f\n" +
 	"\breplicas\x18\x03 \x01(\rH\x00R\breplicas\x88\x01\x01\x12!\n" +
-	"\fdrop_indexes\x18\x14 \x03(\tR\vdropIndexes\x12:\n" +
-	"\vadd_indexes\x18\x15 \x03(\v2\x19.trilith.v1.IndexSettingsR\n" +
+	"\fdrop_indexes\x18\x14 \x03(\tR\vdropIndexes\x12C\n" +
+	"\vadd_indexes\x18\x15 \x03(\v2\".trilith.client.wire.IndexSettingsR\n" +
 	"addIndexes\x12#\n" +
 	"\n" +
 	"partitions\x18\x0e \x01(\rH\x01R\n" +
@@ -1354,76 +1353,76 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x0emax_partitions\x18\x17 \x01(\rH\x02R\rmaxPartitions\x88\x01\x01B\v\n" +
 	"\t_replicasB\r\n" +
 	"\v_partitionsB\x11\n" +
-	"\x0f_max_partitions\"B\n" +
-	"\x12AlterTableResponse\x12,\n" +
-	"\x05table\x18\x01 \x01(\v2\x16.trilith.v1.TableEntryR\x05table\"&\n" +
+	"\x0f_max_partitions\"K\n" +
+	"\x12AlterTableResponse\x125\n" +
+	"\x05table\x18\x01 \x01(\v2\x1f.trilith.client.wire.TableEntryR\x05table\"&\n" +
 	"\x10DropTableRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x13\n" +
 	"\x11DropTableResponse\"\x13\n" +
-	"\x11ListTablesRequest\"D\n" +
-	"\x12ListTablesResponse\x12.\n" +
-	"\x06tables\x18\x01 \x03(\v2\x16.trilith.v1.TableEntryR\x06tables*@\n" +
-	"\tNodeState\x12\v\n" +
-	"\aSERVING\x10\x00\x12\f\n" +
-	"\bDRAINING\x10\x01\x12\v\n" +
-	"\aDRAINED\x10\x02\x12\v\n" +
-	"\aREMOVED\x10\x03b\x06proto3"
+	"\x11ListTablesRequest\"M\n" +
+	"\x12ListTablesResponse\x127\n" +
+	"\x06tables\x18\x01 \x03(\v2\x1f.trilith.client.wire.TableEntryR\x06tables*l\n" +
+	"\tNodeState\x12\x16\n" +
+	"\x12NODE_STATE_SERVING\x10\x00\x12\x17\n" +
+	"\x13NODE_STATE_DRAINING\x10\x01\x12\x16\n" +
+	"\x12NODE_STATE_DRAINED\x10\x02\x12\x16\n" +
+	"\x12NODE_STATE_REMOVED\x10\x03B\"Z trilith.dev/client/internal/wireb\x06proto3"
 
 var (
-	file_trilith_v1_admin_proto_rawDescOnce sync.Once
-	file_trilith_v1_admin_proto_rawDescData []byte
+	file_trilith_client_wire_admin_proto_rawDescOnce sync.Once
+	file_trilith_client_wire_admin_proto_rawDescData []byte
 )
 
-func file_trilith_v1_admin_proto_rawDescGZIP() []byte {
-	file_trilith_v1_admin_proto_rawDescOnce.Do(func() {
-		file_trilith_v1_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_trilith_v1_admin_proto_rawDesc), len(file_trilith_v1_admin_proto_rawDesc)))
+func file_trilith_client_wire_admin_proto_rawDescGZIP() []byte {
+	file_trilith_client_wire_admin_proto_rawDescOnce.Do(func() {
+		file_trilith_client_wire_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_trilith_client_wire_admin_proto_rawDesc), len(file_trilith_client_wire_admin_proto_rawDesc)))
 	})
-	return file_trilith_v1_admin_proto_rawDescData
+	return file_trilith_client_wire_admin_proto_rawDescData
 }
 
-var file_trilith_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_trilith_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-var file_trilith_v1_admin_proto_goTypes = []any{
-	(NodeState)(0),              // 0: trilith.v1.NodeState
-	(*BackupSource)(nil),        // 1: trilith.v1.BackupSource
-	(*TableRestore)(nil),        // 2: trilith.v1.TableRestore
-	(*Addresses)(nil),           // 3: trilith.v1.Addresses
-	(*NodeEntry)(nil),           // 4: trilith.v1.NodeEntry
-	(*MapRequest)(nil),          // 5: trilith.v1.MapRequest
-	(*TableEntry)(nil),          // 6: trilith.v1.TableEntry
-	(*MapResponse)(nil),         // 7: trilith.v1.MapResponse
-	(*CreateTableRequest)(nil),  // 8: trilith.v1.CreateTableRequest
-	(*CreateTableResponse)(nil), // 9: trilith.v1.CreateTableResponse
-	(*AlterTableRequest)(nil),   // 10: trilith.v1.AlterTableRequest
-	(*AlterTableResponse)(nil),  // 11: trilith.v1.AlterTableResponse
-	(*DropTableRequest)(nil),    // 12: trilith.v1.DropTableRequest
-	(*DropTableResponse)(nil),   // 13: trilith.v1.DropTableResponse
-	(*ListTablesRequest)(nil),   // 14: trilith.v1.ListTablesRequest
-	(*ListTablesResponse)(nil),  // 15: trilith.v1.ListTablesResponse
-	(*TableSettings)(nil),       // 16: trilith.v1.TableSettings
-	(Transactions)(0),           // 17: trilith.v1.Transactions
-	(*PartitionEntry)(nil),      // 18: trilith.v1.PartitionEntry
-	(*TableOptions)(nil),        // 19: trilith.v1.TableOptions
-	(*IndexSettings)(nil),       // 20: trilith.v1.IndexSettings
+var file_trilith_client_wire_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_trilith_client_wire_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_trilith_client_wire_admin_proto_goTypes = []any{
+	(NodeState)(0),              // 0: trilith.client.wire.NodeState
+	(*BackupSource)(nil),        // 1: trilith.client.wire.BackupSource
+	(*TableRestore)(nil),        // 2: trilith.client.wire.TableRestore
+	(*Addresses)(nil),           // 3: trilith.client.wire.Addresses
+	(*NodeEntry)(nil),           // 4: trilith.client.wire.NodeEntry
+	(*MapRequest)(nil),          // 5: trilith.client.wire.MapRequest
+	(*TableEntry)(nil),          // 6: trilith.client.wire.TableEntry
+	(*MapResponse)(nil),         // 7: trilith.client.wire.MapResponse
+	(*CreateTableRequest)(nil),  // 8: trilith.client.wire.CreateTableRequest
+	(*CreateTableResponse)(nil), // 9: trilith.client.wire.CreateTableResponse
+	(*AlterTableRequest)(nil),   // 10: trilith.client.wire.AlterTableRequest
+	(*AlterTableResponse)(nil),  // 11: trilith.client.wire.AlterTableResponse
+	(*DropTableRequest)(nil),    // 12: trilith.client.wire.DropTableRequest
+	(*DropTableResponse)(nil),   // 13: trilith.client.wire.DropTableResponse
+	(*ListTablesRequest)(nil),   // 14: trilith.client.wire.ListTablesRequest
+	(*ListTablesResponse)(nil),  // 15: trilith.client.wire.ListTablesResponse
+	(*TableSettings)(nil),       // 16: trilith.client.wire.TableSettings
+	(Transactions)(0),           // 17: trilith.client.wire.Transactions
+	(*PartitionEntry)(nil),      // 18: trilith.client.wire.PartitionEntry
+	(*TableOptions)(nil),        // 19: trilith.client.wire.TableOptions
+	(*IndexSettings)(nil),       // 20: trilith.client.wire.IndexSettings
 }
-var file_trilith_v1_admin_proto_depIdxs = []int32{
-	1,  // 0: trilith.v1.TableRestore.source:type_name -> trilith.v1.BackupSource
-	0,  // 1: trilith.v1.NodeEntry.state:type_name -> trilith.v1.NodeState
-	3,  // 2: trilith.v1.NodeEntry.addresses:type_name -> trilith.v1.Addresses
-	16, // 3: trilith.v1.TableEntry.settings:type_name -> trilith.v1.TableSettings
-	2,  // 4: trilith.v1.TableEntry.restore:type_name -> trilith.v1.TableRestore
-	2,  // 5: trilith.v1.TableEntry.restored:type_name -> trilith.v1.TableRestore
-	17, // 6: trilith.v1.TableEntry.transactions:type_name -> trilith.v1.Transactions
-	6,  // 7: trilith.v1.MapResponse.tables:type_name -> trilith.v1.TableEntry
-	18, // 8: trilith.v1.MapResponse.partitions:type_name -> trilith.v1.PartitionEntry
-	4,  // 9: trilith.v1.MapResponse.nodes:type_name -> trilith.v1.NodeEntry
-	19, // 10: trilith.v1.CreateTableRequest.options:type_name -> trilith.v1.TableOptions
-	20, // 11: trilith.v1.CreateTableRequest.indexes:type_name -> trilith.v1.IndexSettings
-	6,  // 12: trilith.v1.CreateTableResponse.table:type_name -> trilith.v1.TableEntry
-	19, // 13: trilith.v1.AlterTableRequest.options:type_name -> trilith.v1.TableOptions
-	20, // 14: trilith.v1.AlterTableRequest.add_indexes:type_name -> trilith.v1.IndexSettings
-	6,  // 15: trilith.v1.AlterTableResponse.table:type_name -> trilith.v1.TableEntry
-	6,  // 16: trilith.v1.ListTablesResponse.tables:type_name -> trilith.v1.TableEntry
+var file_trilith_client_wire_admin_proto_depIdxs = []int32{
+	1,  // 0: trilith.client.wire.TableRestore.source:type_name -> trilith.client.wire.BackupSource
+	0,  // 1: trilith.client.wire.NodeEntry.state:type_name -> trilith.client.wire.NodeState
+	3,  // 2: trilith.client.wire.NodeEntry.addresses:type_name -> trilith.client.wire.Addresses
+	16, // 3: trilith.client.wire.TableEntry.settings:type_name -> trilith.client.wire.TableSettings
+	2,  // 4: trilith.client.wire.TableEntry.restore:type_name -> trilith.client.wire.TableRestore
+	2,  // 5: trilith.client.wire.TableEntry.restored:type_name -> trilith.client.wire.TableRestore
+	17, // 6: trilith.client.wire.TableEntry.transactions:type_name -> trilith.client.wire.Transactions
+	6,  // 7: trilith.client.wire.MapResponse.tables:type_name -> trilith.client.wire.TableEntry
+	18, // 8: trilith.client.wire.MapResponse.partitions:type_name -> trilith.client.wire.PartitionEntry
+	4,  // 9: trilith.client.wire.MapResponse.nodes:type_name -> trilith.client.wire.NodeEntry
+	19, // 10: trilith.client.wire.CreateTableRequest.options:type_name -> trilith.client.wire.TableOptions
+	20, // 11: trilith.client.wire.CreateTableRequest.indexes:type_name -> trilith.client.wire.IndexSettings
+	6,  // 12: trilith.client.wire.CreateTableResponse.table:type_name -> trilith.client.wire.TableEntry
+	19, // 13: trilith.client.wire.AlterTableRequest.options:type_name -> trilith.client.wire.TableOptions
+	20, // 14: trilith.client.wire.AlterTableRequest.add_indexes:type_name -> trilith.client.wire.IndexSettings
+	6,  // 15: trilith.client.wire.AlterTableResponse.table:type_name -> trilith.client.wire.TableEntry
+	6,  // 16: trilith.client.wire.ListTablesResponse.tables:type_name -> trilith.client.wire.TableEntry
 	17, // [17:17] is the sub-list for method output_type
 	17, // [17:17] is the sub-list for method input_type
 	17, // [17:17] is the sub-list for extension type_name
@@ -1431,30 +1430,30 @@ var file_trilith_v1_admin_proto_depIdxs = []int32{
 	0,  // [0:17] is the sub-list for field type_name
 }
 
-func init() { file_trilith_v1_admin_proto_init() }
-func file_trilith_v1_admin_proto_init() {
-	if File_trilith_v1_admin_proto != nil {
+func init() { file_trilith_client_wire_admin_proto_init() }
+func file_trilith_client_wire_admin_proto_init() {
+	if File_trilith_client_wire_admin_proto != nil {
 		return
 	}
-	file_trilith_v1_kv_proto_init()
-	file_trilith_v1_admin_proto_msgTypes[1].OneofWrappers = []any{}
-	file_trilith_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
+	file_trilith_client_wire_table_proto_init()
+	file_trilith_client_wire_admin_proto_msgTypes[1].OneofWrappers = []any{}
+	file_trilith_client_wire_admin_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_admin_proto_rawDesc), len(file_trilith_v1_admin_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_client_wire_admin_proto_rawDesc), len(file_trilith_client_wire_admin_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_trilith_v1_admin_proto_goTypes,
-		DependencyIndexes: file_trilith_v1_admin_proto_depIdxs,
-		EnumInfos:         file_trilith_v1_admin_proto_enumTypes,
-		MessageInfos:      file_trilith_v1_admin_proto_msgTypes,
+		GoTypes:           file_trilith_client_wire_admin_proto_goTypes,
+		DependencyIndexes: file_trilith_client_wire_admin_proto_depIdxs,
+		EnumInfos:         file_trilith_client_wire_admin_proto_enumTypes,
+		MessageInfos:      file_trilith_client_wire_admin_proto_msgTypes,
 	}.Build()
-	File_trilith_v1_admin_proto = out.File
-	file_trilith_v1_admin_proto_goTypes = nil
-	file_trilith_v1_admin_proto_depIdxs = nil
+	File_trilith_client_wire_admin_proto = out.File
+	file_trilith_client_wire_admin_proto_goTypes = nil
+	file_trilith_client_wire_admin_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: trilith/v1/kv.proto
+// source: trilith/client/wire/kv.proto
 
 package wire
 
@@ -21,138 +21,40 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type Transactions int32
-
-const (
-	Transactions_ONE_SLOT Transactions = 0
-	Transactions_ANY_KEYS Transactions = 1
-)
-
-// Enum value maps for Transactions.
-var (
-	Transactions_name = map[int32]string{
-		0: "ONE_SLOT",
-		1: "ANY_KEYS",
-	}
-	Transactions_value = map[string]int32{
-		"ONE_SLOT": 0,
-		"ANY_KEYS": 1,
-	}
-)
-
-func (x Transactions) Enum() *Transactions {
-	p := new(Transactions)
-	*p = x
-	return p
-}
-
-func (x Transactions) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (Transactions) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[0].Descriptor()
-}
-
-func (Transactions) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[0]
-}
-
-func (x Transactions) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use Transactions.Descriptor instead.
-func (Transactions) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{0}
-}
-
-type IndexType int32
-
-const (
-	IndexType_STRING    IndexType = 0
-	IndexType_NUMBER    IndexType = 1
-	IndexType_BOOL      IndexType = 2
-	IndexType_TIMESTAMP IndexType = 3
-)
-
-// Enum value maps for IndexType.
-var (
-	IndexType_name = map[int32]string{
-		0: "STRING",
-		1: "NUMBER",
-		2: "BOOL",
-		3: "TIMESTAMP",
-	}
-	IndexType_value = map[string]int32{
-		"STRING":    0,
-		"NUMBER":    1,
-		"BOOL":      2,
-		"TIMESTAMP": 3,
-	}
-)
-
-func (x IndexType) Enum() *IndexType {
-	p := new(IndexType)
-	*p = x
-	return p
-}
-
-func (x IndexType) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (IndexType) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[1].Descriptor()
-}
-
-func (IndexType) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[1]
-}
-
-func (x IndexType) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use IndexType.Descriptor instead.
-func (IndexType) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{1}
-}
-
 type ContentKind int32
 
 const (
-	ContentKind_BYTES      ContentKind = 0
-	ContentKind_TEXT       ContentKind = 1
-	ContentKind_JSON       ContentKind = 2
-	ContentKind_HASH       ContentKind = 3
-	ContentKind_LIST       ContentKind = 4
-	ContentKind_SET        ContentKind = 5
-	ContentKind_SORTED_SET ContentKind = 6
-	ContentKind_STREAM     ContentKind = 7
+	ContentKind_CONTENT_KIND_BYTES      ContentKind = 0
+	ContentKind_CONTENT_KIND_TEXT       ContentKind = 1
+	ContentKind_CONTENT_KIND_JSON       ContentKind = 2
+	ContentKind_CONTENT_KIND_HASH       ContentKind = 3
+	ContentKind_CONTENT_KIND_LIST       ContentKind = 4
+	ContentKind_CONTENT_KIND_SET        ContentKind = 5
+	ContentKind_CONTENT_KIND_SORTED_SET ContentKind = 6
+	ContentKind_CONTENT_KIND_STREAM     ContentKind = 7
 )
 
 // Enum value maps for ContentKind.
 var (
 	ContentKind_name = map[int32]string{
-		0: "BYTES",
-		1: "TEXT",
-		2: "JSON",
-		3: "HASH",
-		4: "LIST",
-		5: "SET",
-		6: "SORTED_SET",
-		7: "STREAM",
+		0: "CONTENT_KIND_BYTES",
+		1: "CONTENT_KIND_TEXT",
+		2: "CONTENT_KIND_JSON",
+		3: "CONTENT_KIND_HASH",
+		4: "CONTENT_KIND_LIST",
+		5: "CONTENT_KIND_SET",
+		6: "CONTENT_KIND_SORTED_SET",
+		7: "CONTENT_KIND_STREAM",
 	}
 	ContentKind_value = map[string]int32{
-		"BYTES":      0,
-		"TEXT":       1,
-		"JSON":       2,
-		"HASH":       3,
-		"LIST":       4,
-		"SET":        5,
-		"SORTED_SET": 6,
-		"STREAM":     7,
+		"CONTENT_KIND_BYTES":      0,
+		"CONTENT_KIND_TEXT":       1,
+		"CONTENT_KIND_JSON":       2,
+		"CONTENT_KIND_HASH":       3,
+		"CONTENT_KIND_LIST":       4,
+		"CONTENT_KIND_SET":        5,
+		"CONTENT_KIND_SORTED_SET": 6,
+		"CONTENT_KIND_STREAM":     7,
 	}
 )
 
@@ -167,11 +69,11 @@ func (x ContentKind) String() string {
 }
 
 func (ContentKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[2].Descriptor()
+	return file_trilith_client_wire_kv_proto_enumTypes[0].Descriptor()
 }
 
 func (ContentKind) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[2]
+	return &file_trilith_client_wire_kv_proto_enumTypes[0]
 }
 
 func (x ContentKind) Number() protoreflect.EnumNumber {
@@ -180,555 +82,37 @@ func (x ContentKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ContentKind.Descriptor instead.
 func (ContentKind) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2}
-}
-
-type Reason int32
-
-const (
-	Reason_REASON_UNSPECIFIED            Reason = 0
-	Reason_REASON_INVALID_REQUEST        Reason = 1
-	Reason_REASON_OVER_LIMIT             Reason = 2
-	Reason_REASON_CROSS_SLOT             Reason = 3
-	Reason_REASON_BAD_CURSOR             Reason = 4
-	Reason_REASON_BAD_TOKEN              Reason = 5
-	Reason_REASON_NOT_SUPPORTED          Reason = 6
-	Reason_REASON_SEQUENCE_REUSED        Reason = 7
-	Reason_REASON_UNAUTHENTICATED        Reason = 8
-	Reason_REASON_PERMISSION_DENIED      Reason = 9
-	Reason_REASON_UNKNOWN_TABLE          Reason = 10
-	Reason_REASON_UNKNOWN_INDEX          Reason = 11
-	Reason_REASON_NOT_FOUND              Reason = 12
-	Reason_REASON_ALREADY_EXISTS         Reason = 13
-	Reason_REASON_FAILED_PRECONDITION    Reason = 14
-	Reason_REASON_CONFLICT               Reason = 15
-	Reason_REASON_WRONG_CLUSTER          Reason = 16
-	Reason_REASON_INDEX_NOT_READY        Reason = 17
-	Reason_REASON_SNAPSHOT_EXPIRED       Reason = 18
-	Reason_REASON_COMPACTED              Reason = 19
-	Reason_REASON_CONDITION_NOT_MET      Reason = 20
-	Reason_REASON_UNIQUE_VIOLATION       Reason = 21
-	Reason_REASON_VIOLATES_CONSTRAINT    Reason = 22
-	Reason_REASON_WRONG_TYPE             Reason = 23
-	Reason_REASON_NO_SUCH_KEY            Reason = 24
-	Reason_REASON_NOT_AN_INTEGER         Reason = 25
-	Reason_REASON_NOT_A_NUMBER           Reason = 26
-	Reason_REASON_OVERFLOW               Reason = 27
-	Reason_REASON_NOT_FINITE             Reason = 28
-	Reason_REASON_NOT_JSON               Reason = 29
-	Reason_REASON_NO_SUCH_PATH           Reason = 30
-	Reason_REASON_PATCH_TEST_FAILED      Reason = 31
-	Reason_REASON_PATCH_TOO_EXPENSIVE    Reason = 32
-	Reason_REASON_RESULT_TOO_LARGE       Reason = 33
-	Reason_REASON_RESULT_TOO_DEEP        Reason = 34
-	Reason_REASON_DISK_FULL              Reason = 35
-	Reason_REASON_STORAGE_QUOTA          Reason = 36
-	Reason_REASON_NO_ROOM_FOR_REPLICAS   Reason = 37
-	Reason_REASON_RATE_LIMIT             Reason = 38
-	Reason_REASON_RATE_QUOTA             Reason = 39
-	Reason_REASON_OVERLOADED             Reason = 40
-	Reason_REASON_WRITE_QUEUE_FULL       Reason = 41
-	Reason_REASON_FORWARD_QUEUE_FULL     Reason = 42
-	Reason_REASON_MEMORY_LIMIT           Reason = 43
-	Reason_REASON_WRITE_DEFERRED         Reason = 44
-	Reason_REASON_TOO_MANY_SNAPSHOTS     Reason = 46
-	Reason_REASON_TOO_MANY_LOGINS        Reason = 47
-	Reason_REASON_NOT_LEADER             Reason = 48
-	Reason_REASON_WRONG_EPOCH            Reason = 49
-	Reason_REASON_NO_LEADER              Reason = 50
-	Reason_REASON_NO_METADATA_LEADER     Reason = 51
-	Reason_REASON_NODE_UNREACHABLE       Reason = 52
-	Reason_REASON_NODE_NOT_READY         Reason = 53
-	Reason_REASON_SHUTTING_DOWN          Reason = 54
-	Reason_REASON_NO_CLUSTER             Reason = 55
-	Reason_REASON_DEADLINE_EXCEEDED      Reason = 56
-	Reason_REASON_INTERRUPTED            Reason = 57
-	Reason_REASON_BACKUP_NOT_READY       Reason = 58
-	Reason_REASON_EARLIER_REQUEST_FAILED Reason = 59
-	Reason_REASON_DATA_DAMAGED           Reason = 60
-	Reason_REASON_EXECUTION_FAILED       Reason = 61
-	Reason_REASON_OUTCOME_UNKNOWN        Reason = 62
-	Reason_REASON_INCOMPLETE             Reason = 63
-	Reason_REASON_INTERNAL               Reason = 64
-	Reason_REASON_TABLE_NOT_READY        Reason = 65
-)
-
-// Enum value maps for Reason.
-var (
-	Reason_name = map[int32]string{
-		0:  "REASON_UNSPECIFIED",
-		1:  "REASON_INVALID_REQUEST",
-		2:  "REASON_OVER_LIMIT",
-		3:  "REASON_CROSS_SLOT",
-		4:  "REASON_BAD_CURSOR",
-		5:  "REASON_BAD_TOKEN",
-		6:  "REASON_NOT_SUPPORTED",
-		7:  "REASON_SEQUENCE_REUSED",
-		8:  "REASON_UNAUTHENTICATED",
-		9:  "REASON_PERMISSION_DENIED",
-		10: "REASON_UNKNOWN_TABLE",
-		11: "REASON_UNKNOWN_INDEX",
-		12: "REASON_NOT_FOUND",
-		13: "REASON_ALREADY_EXISTS",
-		14: "REASON_FAILED_PRECONDITION",
-		15: "REASON_CONFLICT",
-		16: "REASON_WRONG_CLUSTER",
-		17: "REASON_INDEX_NOT_READY",
-		18: "REASON_SNAPSHOT_EXPIRED",
-		19: "REASON_COMPACTED",
-		20: "REASON_CONDITION_NOT_MET",
-		21: "REASON_UNIQUE_VIOLATION",
-		22: "REASON_VIOLATES_CONSTRAINT",
-		23: "REASON_WRONG_TYPE",
-		24: "REASON_NO_SUCH_KEY",
-		25: "REASON_NOT_AN_INTEGER",
-		26: "REASON_NOT_A_NUMBER",
-		27: "REASON_OVERFLOW",
-		28: "REASON_NOT_FINITE",
-		29: "REASON_NOT_JSON",
-		30: "REASON_NO_SUCH_PATH",
-		31: "REASON_PATCH_TEST_FAILED",
-		32: "REASON_PATCH_TOO_EXPENSIVE",
-		33: "REASON_RESULT_TOO_LARGE",
-		34: "REASON_RESULT_TOO_DEEP",
-		35: "REASON_DISK_FULL",
-		36: "REASON_STORAGE_QUOTA",
-		37: "REASON_NO_ROOM_FOR_REPLICAS",
-		38: "REASON_RATE_LIMIT",
-		39: "REASON_RATE_QUOTA",
-		40: "REASON_OVERLOADED",
-		41: "REASON_WRITE_QUEUE_FULL",
-		42: "REASON_FORWARD_QUEUE_FULL",
-		43: "REASON_MEMORY_LIMIT",
-		44: "REASON_WRITE_DEFERRED",
-		46: "REASON_TOO_MANY_SNAPSHOTS",
-		47: "REASON_TOO_MANY_LOGINS",
-		48: "REASON_NOT_LEADER",
-		49: "REASON_WRONG_EPOCH",
-		50: "REASON_NO_LEADER",
-		51: "REASON_NO_METADATA_LEADER",
-		52: "REASON_NODE_UNREACHABLE",
-		53: "REASON_NODE_NOT_READY",
-		54: "REASON_SHUTTING_DOWN",
-		55: "REASON_NO_CLUSTER",
-		56: "REASON_DEADLINE_EXCEEDED",
-		57: "REASON_INTERRUPTED",
-		58: "REASON_BACKUP_NOT_READY",
-		59: "REASON_EARLIER_REQUEST_FAILED",
-		60: "REASON_DATA_DAMAGED",
-		61: "REASON_EXECUTION_FAILED",
-		62: "REASON_OUTCOME_UNKNOWN",
-		63: "REASON_INCOMPLETE",
-		64: "REASON_INTERNAL",
-		65: "REASON_TABLE_NOT_READY",
-	}
-	Reason_value = map[string]int32{
-		"REASON_UNSPECIFIED":            0,
-		"REASON_INVALID_REQUEST":        1,
-		"REASON_OVER_LIMIT":             2,
-		"REASON_CROSS_SLOT":             3,
-		"REASON_BAD_CURSOR":             4,
-		"REASON_BAD_TOKEN":              5,
-		"REASON_NOT_SUPPORTED":          6,
-		"REASON_SEQUENCE_REUSED":        7,
-		"REASON_UNAUTHENTICATED":        8,
-		"REASON_PERMISSION_DENIED":      9,
-		"REASON_UNKNOWN_TABLE":          10,
-		"REASON_UNKNOWN_INDEX":          11,
-		"REASON_NOT_FOUND":              12,
-		"REASON_ALREADY_EXISTS":         13,
-		"REASON_FAILED_PRECONDITION":    14,
-		"REASON_CONFLICT":               15,
-		"REASON_WRONG_CLUSTER":          16,
-		"REASON_INDEX_NOT_READY":        17,
-		"REASON_SNAPSHOT_EXPIRED":       18,
-		"REASON_COMPACTED":              19,
-		"REASON_CONDITION_NOT_MET":      20,
-		"REASON_UNIQUE_VIOLATION":       21,
-		"REASON_VIOLATES_CONSTRAINT":    22,
-		"REASON_WRONG_TYPE":             23,
-		"REASON_NO_SUCH_KEY":            24,
-		"REASON_NOT_AN_INTEGER":         25,
-		"REASON_NOT_A_NUMBER":           26,
-		"REASON_OVERFLOW":               27,
-		"REASON_NOT_FINITE":             28,
-		"REASON_NOT_JSON":               29,
-		"REASON_NO_SUCH_PATH":           30,
-		"REASON_PATCH_TEST_FAILED":      31,
-		"REASON_PATCH_TOO_EXPENSIVE":    32,
-		"REASON_RESULT_TOO_LARGE":       33,
-		"REASON_RESULT_TOO_DEEP":        34,
-		"REASON_DISK_FULL":              35,
-		"REASON_STORAGE_QUOTA":          36,
-		"REASON_NO_ROOM_FOR_REPLICAS":   37,
-		"REASON_RATE_LIMIT":             38,
-		"REASON_RATE_QUOTA":             39,
-		"REASON_OVERLOADED":             40,
-		"REASON_WRITE_QUEUE_FULL":       41,
-		"REASON_FORWARD_QUEUE_FULL":     42,
-		"REASON_MEMORY_LIMIT":           43,
-		"REASON_WRITE_DEFERRED":         44,
-		"REASON_TOO_MANY_SNAPSHOTS":     46,
-		"REASON_TOO_MANY_LOGINS":        47,
-		"REASON_NOT_LEADER":             48,
-		"REASON_WRONG_EPOCH":            49,
-		"REASON_NO_LEADER":              50,
-		"REASON_NO_METADATA_LEADER":     51,
-		"REASON_NODE_UNREACHABLE":       52,
-		"REASON_NODE_NOT_READY":         53,
-		"REASON_SHUTTING_DOWN":          54,
-		"REASON_NO_CLUSTER":             55,
-		"REASON_DEADLINE_EXCEEDED":      56,
-		"REASON_INTERRUPTED":            57,
-		"REASON_BACKUP_NOT_READY":       58,
-		"REASON_EARLIER_REQUEST_FAILED": 59,
-		"REASON_DATA_DAMAGED":           60,
-		"REASON_EXECUTION_FAILED":       61,
-		"REASON_OUTCOME_UNKNOWN":        62,
-		"REASON_INCOMPLETE":             63,
-		"REASON_INTERNAL":               64,
-		"REASON_TABLE_NOT_READY":        65,
-	}
-)
-
-func (x Reason) Enum() *Reason {
-	p := new(Reason)
-	*p = x
-	return p
-}
-
-func (x Reason) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[3].Descriptor()
-}
-
-func (Reason) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[3]
-}
-
-func (x Reason) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use Reason.Descriptor instead.
-func (Reason) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3}
-}
-
-type Limit int32
-
-const (
-	Limit_LIMIT_UNSPECIFIED           Limit = 0
-	Limit_LIMIT_KEY_BYTES             Limit = 1
-	Limit_LIMIT_VALUE_BYTES           Limit = 2
-	Limit_LIMIT_BATCH_OPERATIONS      Limit = 3
-	Limit_LIMIT_BATCH_BYTES           Limit = 4
-	Limit_LIMIT_READ_BYTES            Limit = 5
-	Limit_LIMIT_WRITTEN_BYTES         Limit = 6
-	Limit_LIMIT_REQUEST_BYTES         Limit = 7
-	Limit_LIMIT_DECODED_REQUEST_BYTES Limit = 8
-	Limit_LIMIT_COMMAND_BYTES         Limit = 9
-	Limit_LIMIT_MESSAGE_BYTES         Limit = 10
-	Limit_LIMIT_CHANNEL_BYTES         Limit = 11
-	Limit_LIMIT_SNAPSHOT_TTL          Limit = 12
-	Limit_LIMIT_WATCH_INTERESTS       Limit = 13
-	Limit_LIMIT_INDEX_VALUES          Limit = 14
-	Limit_LIMIT_INDEXES               Limit = 15
-	Limit_LIMIT_TABLES                Limit = 16
-	Limit_LIMIT_PARTITIONS            Limit = 17
-	Limit_LIMIT_ACTIVE_MOVES          Limit = 18
-	Limit_LIMIT_ALLOCATED_IDS         Limit = 19
-	Limit_LIMIT_SETTINGS              Limit = 20
-	Limit_LIMIT_SETTING_NAME_BYTES    Limit = 21
-	Limit_LIMIT_SETTING_VALUE_BYTES   Limit = 22
-	Limit_LIMIT_AUTHOR_BYTES          Limit = 23
-	Limit_LIMIT_USERS                 Limit = 24
-	Limit_LIMIT_OWNER_BYTES           Limit = 25
-	Limit_LIMIT_GRANTS                Limit = 26
-	Limit_LIMIT_GRANT_BYTES           Limit = 27
-	Limit_LIMIT_IDENTITIES            Limit = 28
-	Limit_LIMIT_IDENTITY_BYTES        Limit = 29
-	Limit_LIMIT_TOKEN_ISSUER_BYTES    Limit = 30
-	Limit_LIMIT_DERIVED_BYTES         Limit = 31
-	Limit_LIMIT_WORK_BYTES            Limit = 32
-	Limit_LIMIT_MEMORY_BYTES          Limit = 33
-)
-
-// Enum value maps for Limit.
-var (
-	Limit_name = map[int32]string{
-		0:  "LIMIT_UNSPECIFIED",
-		1:  "LIMIT_KEY_BYTES",
-		2:  "LIMIT_VALUE_BYTES",
-		3:  "LIMIT_BATCH_OPERATIONS",
-		4:  "LIMIT_BATCH_BYTES",
-		5:  "LIMIT_READ_BYTES",
-		6:  "LIMIT_WRITTEN_BYTES",
-		7:  "LIMIT_REQUEST_BYTES",
-		8:  "LIMIT_DECODED_REQUEST_BYTES",
-		9:  "LIMIT_COMMAND_BYTES",
-		10: "LIMIT_MESSAGE_BYTES",
-		11: "LIMIT_CHANNEL_BYTES",
-		12: "LIMIT_SNAPSHOT_TTL",
-		13: "LIMIT_WATCH_INTERESTS",
-		14: "LIMIT_INDEX_VALUES",
-		15: "LIMIT_INDEXES",
-		16: "LIMIT_TABLES",
-		17: "LIMIT_PARTITIONS",
-		18: "LIMIT_ACTIVE_MOVES",
-		19: "LIMIT_ALLOCATED_IDS",
-		20: "LIMIT_SETTINGS",
-		21: "LIMIT_SETTING_NAME_BYTES",
-		22: "LIMIT_SETTING_VALUE_BYTES",
-		23: "LIMIT_AUTHOR_BYTES",
-		24: "LIMIT_USERS",
-		25: "LIMIT_OWNER_BYTES",
-		26: "LIMIT_GRANTS",
-		27: "LIMIT_GRANT_BYTES",
-		28: "LIMIT_IDENTITIES",
-		29: "LIMIT_IDENTITY_BYTES",
-		30: "LIMIT_TOKEN_ISSUER_BYTES",
-		31: "LIMIT_DERIVED_BYTES",
-		32: "LIMIT_WORK_BYTES",
-		33: "LIMIT_MEMORY_BYTES",
-	}
-	Limit_value = map[string]int32{
-		"LIMIT_UNSPECIFIED":           0,
-		"LIMIT_KEY_BYTES":             1,
-		"LIMIT_VALUE_BYTES":           2,
-		"LIMIT_BATCH_OPERATIONS":      3,
-		"LIMIT_BATCH_BYTES":           4,
-		"LIMIT_READ_BYTES":            5,
-		"LIMIT_WRITTEN_BYTES":         6,
-		"LIMIT_REQUEST_BYTES":         7,
-		"LIMIT_DECODED_REQUEST_BYTES": 8,
-		"LIMIT_COMMAND_BYTES":         9,
-		"LIMIT_MESSAGE_BYTES":         10,
-		"LIMIT_CHANNEL_BYTES":         11,
-		"LIMIT_SNAPSHOT_TTL":          12,
-		"LIMIT_WATCH_INTERESTS":       13,
-		"LIMIT_INDEX_VALUES":          14,
-		"LIMIT_INDEXES":               15,
-		"LIMIT_TABLES":                16,
-		"LIMIT_PARTITIONS":            17,
-		"LIMIT_ACTIVE_MOVES":          18,
-		"LIMIT_ALLOCATED_IDS":         19,
-		"LIMIT_SETTINGS":              20,
-		"LIMIT_SETTING_NAME_BYTES":    21,
-		"LIMIT_SETTING_VALUE_BYTES":   22,
-		"LIMIT_AUTHOR_BYTES":          23,
-		"LIMIT_USERS":                 24,
-		"LIMIT_OWNER_BYTES":           25,
-		"LIMIT_GRANTS":                26,
-		"LIMIT_GRANT_BYTES":           27,
-		"LIMIT_IDENTITIES":            28,
-		"LIMIT_IDENTITY_BYTES":        29,
-		"LIMIT_TOKEN_ISSUER_BYTES":    30,
-		"LIMIT_DERIVED_BYTES":         31,
-		"LIMIT_WORK_BYTES":            32,
-		"LIMIT_MEMORY_BYTES":          33,
-	}
-)
-
-func (x Limit) Enum() *Limit {
-	p := new(Limit)
-	*p = x
-	return p
-}
-
-func (x Limit) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (Limit) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[4].Descriptor()
-}
-
-func (Limit) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[4]
-}
-
-func (x Limit) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use Limit.Descriptor instead.
-func (Limit) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{4}
-}
-
-type ReplicaRole int32
-
-const (
-	ReplicaRole_VOTER   ReplicaRole = 0
-	ReplicaRole_LEARNER ReplicaRole = 1
-)
-
-// Enum value maps for ReplicaRole.
-var (
-	ReplicaRole_name = map[int32]string{
-		0: "VOTER",
-		1: "LEARNER",
-	}
-	ReplicaRole_value = map[string]int32{
-		"VOTER":   0,
-		"LEARNER": 1,
-	}
-)
-
-func (x ReplicaRole) Enum() *ReplicaRole {
-	p := new(ReplicaRole)
-	*p = x
-	return p
-}
-
-func (x ReplicaRole) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (ReplicaRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[5].Descriptor()
-}
-
-func (ReplicaRole) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[5]
-}
-
-func (x ReplicaRole) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use ReplicaRole.Descriptor instead.
-func (ReplicaRole) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{5}
-}
-
-type ValueSettings_Constraint int32
-
-const (
-	ValueSettings_ANY       ValueSettings_Constraint = 0
-	ValueSettings_JSON_ONLY ValueSettings_Constraint = 1
-)
-
-// Enum value maps for ValueSettings_Constraint.
-var (
-	ValueSettings_Constraint_name = map[int32]string{
-		0: "ANY",
-		1: "JSON_ONLY",
-	}
-	ValueSettings_Constraint_value = map[string]int32{
-		"ANY":       0,
-		"JSON_ONLY": 1,
-	}
-)
-
-func (x ValueSettings_Constraint) Enum() *ValueSettings_Constraint {
-	p := new(ValueSettings_Constraint)
-	*p = x
-	return p
-}
-
-func (x ValueSettings_Constraint) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (ValueSettings_Constraint) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[6].Descriptor()
-}
-
-func (ValueSettings_Constraint) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[6]
-}
-
-func (x ValueSettings_Constraint) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use ValueSettings_Constraint.Descriptor instead.
-func (ValueSettings_Constraint) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2, 0}
-}
-
-type HistorySettings_Keep int32
-
-const (
-	HistorySettings_DEFAULT HistorySettings_Keep = 0
-	HistorySettings_OFF     HistorySettings_Keep = 1
-	HistorySettings_BOUNDED HistorySettings_Keep = 2
-)
-
-// Enum value maps for HistorySettings_Keep.
-var (
-	HistorySettings_Keep_name = map[int32]string{
-		0: "DEFAULT",
-		1: "OFF",
-		2: "BOUNDED",
-	}
-	HistorySettings_Keep_value = map[string]int32{
-		"DEFAULT": 0,
-		"OFF":     1,
-		"BOUNDED": 2,
-	}
-)
-
-func (x HistorySettings_Keep) Enum() *HistorySettings_Keep {
-	p := new(HistorySettings_Keep)
-	*p = x
-	return p
-}
-
-func (x HistorySettings_Keep) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (HistorySettings_Keep) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[7].Descriptor()
-}
-
-func (HistorySettings_Keep) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[7]
-}
-
-func (x HistorySettings_Keep) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use HistorySettings_Keep.Descriptor instead.
-func (HistorySettings_Keep) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{4, 0}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{0}
 }
 
 type Renew_Only int32
 
 const (
-	Renew_ALWAYS             Renew_Only = 0
-	Renew_IF_NO_TTL          Renew_Only = 1
-	Renew_IF_TTL             Renew_Only = 2
-	Renew_IF_LATER           Renew_Only = 3
-	Renew_IF_EARLIER         Renew_Only = 4
-	Renew_IF_TTL_AND_EARLIER Renew_Only = 5
+	Renew_ONLY_UNSPECIFIED        Renew_Only = 0
+	Renew_ONLY_IF_NO_TTL          Renew_Only = 1
+	Renew_ONLY_IF_TTL             Renew_Only = 2
+	Renew_ONLY_IF_LATER           Renew_Only = 3
+	Renew_ONLY_IF_EARLIER         Renew_Only = 4
+	Renew_ONLY_IF_TTL_AND_EARLIER Renew_Only = 5
 )
 
 // Enum value maps for Renew_Only.
 var (
 	Renew_Only_name = map[int32]string{
-		0: "ALWAYS",
-		1: "IF_NO_TTL",
-		2: "IF_TTL",
-		3: "IF_LATER",
-		4: "IF_EARLIER",
-		5: "IF_TTL_AND_EARLIER",
+		0: "ONLY_UNSPECIFIED",
+		1: "ONLY_IF_NO_TTL",
+		2: "ONLY_IF_TTL",
+		3: "ONLY_IF_LATER",
+		4: "ONLY_IF_EARLIER",
+		5: "ONLY_IF_TTL_AND_EARLIER",
 	}
 	Renew_Only_value = map[string]int32{
-		"ALWAYS":             0,
-		"IF_NO_TTL":          1,
-		"IF_TTL":             2,
-		"IF_LATER":           3,
-		"IF_EARLIER":         4,
-		"IF_TTL_AND_EARLIER": 5,
+		"ONLY_UNSPECIFIED":        0,
+		"ONLY_IF_NO_TTL":          1,
+		"ONLY_IF_TTL":             2,
+		"ONLY_IF_LATER":           3,
+		"ONLY_IF_EARLIER":         4,
+		"ONLY_IF_TTL_AND_EARLIER": 5,
 	}
 )
 
@@ -743,11 +127,11 @@ func (x Renew_Only) String() string {
 }
 
 func (Renew_Only) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[8].Descriptor()
+	return file_trilith_client_wire_kv_proto_enumTypes[1].Descriptor()
 }
 
 func (Renew_Only) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[8]
+	return &file_trilith_client_wire_kv_proto_enumTypes[1]
 }
 
 func (x Renew_Only) Number() protoreflect.EnumNumber {
@@ -756,34 +140,37 @@ func (x Renew_Only) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Renew_Only.Descriptor instead.
 func (Renew_Only) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{19, 0}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{10, 0}
 }
 
 type Event_Kind int32
 
 const (
-	Event_PUT    Event_Kind = 0
-	Event_DELETE Event_Kind = 1
-	Event_EXPIRE Event_Kind = 2
-	Event_CLEAR  Event_Kind = 3
-	Event_ITEM   Event_Kind = 4
+	Event_KIND_UNSPECIFIED Event_Kind = 0
+	Event_KIND_PUT         Event_Kind = 1
+	Event_KIND_DELETE      Event_Kind = 2
+	Event_KIND_EXPIRE      Event_Kind = 3
+	Event_KIND_CLEAR       Event_Kind = 4
+	Event_KIND_ITEM        Event_Kind = 5
 )
 
 // Enum value maps for Event_Kind.
 var (
 	Event_Kind_name = map[int32]string{
-		0: "PUT",
-		1: "DELETE",
-		2: "EXPIRE",
-		3: "CLEAR",
-		4: "ITEM",
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_PUT",
+		2: "KIND_DELETE",
+		3: "KIND_EXPIRE",
+		4: "KIND_CLEAR",
+		5: "KIND_ITEM",
 	}
 	Event_Kind_value = map[string]int32{
-		"PUT":    0,
-		"DELETE": 1,
-		"EXPIRE": 2,
-		"CLEAR":  3,
-		"ITEM":   4,
+		"KIND_UNSPECIFIED": 0,
+		"KIND_PUT":         1,
+		"KIND_DELETE":      2,
+		"KIND_EXPIRE":      3,
+		"KIND_CLEAR":       4,
+		"KIND_ITEM":        5,
 	}
 )
 
@@ -798,11 +185,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[9].Descriptor()
+	return file_trilith_client_wire_kv_proto_enumTypes[2].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[9]
+	return &file_trilith_client_wire_kv_proto_enumTypes[2]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -811,519 +198,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59, 0}
-}
-
-type TableSettings struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	History       *HistorySettings       `protobuf:"bytes,2,opt,name=history,proto3" json:"history,omitempty"`
-	Indexes       []*IndexSettings       `protobuf:"bytes,3,rep,name=indexes,proto3" json:"indexes,omitempty"`
-	LastIndex     uint32                 `protobuf:"varint,20,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	Values        *ValueSettings         `protobuf:"bytes,4,opt,name=values,proto3" json:"values,omitempty"`
-	TouchOnReadMs uint64                 `protobuf:"varint,5,opt,name=touch_on_read_ms,json=touchOnReadMs,proto3" json:"touch_on_read_ms,omitempty"`
-	Unwatched     bool                   `protobuf:"varint,6,opt,name=unwatched,proto3" json:"unwatched,omitempty"`
-	BackupAfter   uint64                 `protobuf:"varint,7,opt,name=backup_after,json=backupAfter,proto3" json:"backup_after,omitempty"`
-	MaxBytes      uint64                 `protobuf:"varint,8,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	MaxRate       uint32                 `protobuf:"varint,9,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TableSettings) Reset() {
-	*x = TableSettings{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TableSettings) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TableSettings) ProtoMessage() {}
-
-func (x *TableSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TableSettings.ProtoReflect.Descriptor instead.
-func (*TableSettings) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *TableSettings) GetVersion() uint64 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
-func (x *TableSettings) GetHistory() *HistorySettings {
-	if x != nil {
-		return x.History
-	}
-	return nil
-}
-
-func (x *TableSettings) GetIndexes() []*IndexSettings {
-	if x != nil {
-		return x.Indexes
-	}
-	return nil
-}
-
-func (x *TableSettings) GetLastIndex() uint32 {
-	if x != nil {
-		return x.LastIndex
-	}
-	return 0
-}
-
-func (x *TableSettings) GetValues() *ValueSettings {
-	if x != nil {
-		return x.Values
-	}
-	return nil
-}
-
-func (x *TableSettings) GetTouchOnReadMs() uint64 {
-	if x != nil {
-		return x.TouchOnReadMs
-	}
-	return 0
-}
-
-func (x *TableSettings) GetUnwatched() bool {
-	if x != nil {
-		return x.Unwatched
-	}
-	return false
-}
-
-func (x *TableSettings) GetBackupAfter() uint64 {
-	if x != nil {
-		return x.BackupAfter
-	}
-	return 0
-}
-
-func (x *TableSettings) GetMaxBytes() uint64 {
-	if x != nil {
-		return x.MaxBytes
-	}
-	return 0
-}
-
-func (x *TableSettings) GetMaxRate() uint32 {
-	if x != nil {
-		return x.MaxRate
-	}
-	return 0
-}
-
-type TableOptions struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	DefaultTtlMs  *uint64                `protobuf:"varint,1,opt,name=default_ttl_ms,json=defaultTtlMs,proto3,oneof" json:"default_ttl_ms,omitempty"`
-	History       *HistorySettings       `protobuf:"bytes,2,opt,name=history,proto3" json:"history,omitempty"`
-	Values        *ValueSettings         `protobuf:"bytes,3,opt,name=values,proto3" json:"values,omitempty"`
-	TouchOnReadMs *uint64                `protobuf:"varint,4,opt,name=touch_on_read_ms,json=touchOnReadMs,proto3,oneof" json:"touch_on_read_ms,omitempty"`
-	MaxBytes      *uint64                `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
-	MaxRate       *uint32                `protobuf:"varint,6,opt,name=max_rate,json=maxRate,proto3,oneof" json:"max_rate,omitempty"`
-	Transactions  *Transactions          `protobuf:"varint,7,opt,name=transactions,proto3,enum=trilith.v1.Transactions,oneof" json:"transactions,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TableOptions) Reset() {
-	*x = TableOptions{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TableOptions) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TableOptions) ProtoMessage() {}
-
-func (x *TableOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TableOptions.ProtoReflect.Descriptor instead.
-func (*TableOptions) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *TableOptions) GetDefaultTtlMs() uint64 {
-	if x != nil && x.DefaultTtlMs != nil {
-		return *x.DefaultTtlMs
-	}
-	return 0
-}
-
-func (x *TableOptions) GetHistory() *HistorySettings {
-	if x != nil {
-		return x.History
-	}
-	return nil
-}
-
-func (x *TableOptions) GetValues() *ValueSettings {
-	if x != nil {
-		return x.Values
-	}
-	return nil
-}
-
-func (x *TableOptions) GetTouchOnReadMs() uint64 {
-	if x != nil && x.TouchOnReadMs != nil {
-		return *x.TouchOnReadMs
-	}
-	return 0
-}
-
-func (x *TableOptions) GetMaxBytes() uint64 {
-	if x != nil && x.MaxBytes != nil {
-		return *x.MaxBytes
-	}
-	return 0
-}
-
-func (x *TableOptions) GetMaxRate() uint32 {
-	if x != nil && x.MaxRate != nil {
-		return *x.MaxRate
-	}
-	return 0
-}
-
-func (x *TableOptions) GetTransactions() Transactions {
-	if x != nil && x.Transactions != nil {
-		return *x.Transactions
-	}
-	return Transactions_ONE_SLOT
-}
-
-type ValueSettings struct {
-	state         protoimpl.MessageState   `protogen:"open.v1"`
-	Constraint    ValueSettings_Constraint `protobuf:"varint,1,opt,name=constraint,proto3,enum=trilith.v1.ValueSettings_Constraint" json:"constraint,omitempty"`
-	Schema        []byte                   `protobuf:"bytes,2,opt,name=schema,proto3" json:"schema,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ValueSettings) Reset() {
-	*x = ValueSettings{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ValueSettings) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ValueSettings) ProtoMessage() {}
-
-func (x *ValueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ValueSettings.ProtoReflect.Descriptor instead.
-func (*ValueSettings) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *ValueSettings) GetConstraint() ValueSettings_Constraint {
-	if x != nil {
-		return x.Constraint
-	}
-	return ValueSettings_ANY
-}
-
-func (x *ValueSettings) GetSchema() []byte {
-	if x != nil {
-		return x.Schema
-	}
-	return nil
-}
-
-type IndexSettings struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
-	Type          IndexType              `protobuf:"varint,4,opt,name=type,proto3,enum=trilith.v1.IndexType" json:"type,omitempty"`
-	Unique        bool                   `protobuf:"varint,5,opt,name=unique,proto3" json:"unique,omitempty"`
-	Sparse        bool                   `protobuf:"varint,6,opt,name=sparse,proto3" json:"sparse,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IndexSettings) Reset() {
-	*x = IndexSettings{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IndexSettings) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IndexSettings) ProtoMessage() {}
-
-func (x *IndexSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IndexSettings.ProtoReflect.Descriptor instead.
-func (*IndexSettings) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *IndexSettings) GetId() uint32 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *IndexSettings) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *IndexSettings) GetPath() string {
-	if x != nil {
-		return x.Path
-	}
-	return ""
-}
-
-func (x *IndexSettings) GetType() IndexType {
-	if x != nil {
-		return x.Type
-	}
-	return IndexType_STRING
-}
-
-func (x *IndexSettings) GetUnique() bool {
-	if x != nil {
-		return x.Unique
-	}
-	return false
-}
-
-func (x *IndexSettings) GetSparse() bool {
-	if x != nil {
-		return x.Sparse
-	}
-	return false
-}
-
-type HistorySettings struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keep          HistorySettings_Keep   `protobuf:"varint,1,opt,name=keep,proto3,enum=trilith.v1.HistorySettings_Keep" json:"keep,omitempty"`
-	KeepMs        uint64                 `protobuf:"varint,2,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"`
-	KeepBytes     uint64                 `protobuf:"varint,3,opt,name=keep_bytes,json=keepBytes,proto3" json:"keep_bytes,omitempty"`
-	Before        bool                   `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
-	Backup        bool                   `protobuf:"varint,5,opt,name=backup,proto3" json:"backup,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *HistorySettings) Reset() {
-	*x = HistorySettings{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *HistorySettings) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*HistorySettings) ProtoMessage() {}
-
-func (x *HistorySettings) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use HistorySettings.ProtoReflect.Descriptor instead.
-func (*HistorySettings) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *HistorySettings) GetKeep() HistorySettings_Keep {
-	if x != nil {
-		return x.Keep
-	}
-	return HistorySettings_DEFAULT
-}
-
-func (x *HistorySettings) GetKeepMs() uint64 {
-	if x != nil {
-		return x.KeepMs
-	}
-	return 0
-}
-
-func (x *HistorySettings) GetKeepBytes() uint64 {
-	if x != nil {
-		return x.KeepBytes
-	}
-	return 0
-}
-
-func (x *HistorySettings) GetBefore() bool {
-	if x != nil {
-		return x.Before
-	}
-	return false
-}
-
-func (x *HistorySettings) GetBackup() bool {
-	if x != nil {
-		return x.Backup
-	}
-	return false
-}
-
-type Item struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Content       ContentKind            `protobuf:"varint,4,opt,name=content,proto3,enum=trilith.v1.ContentKind" json:"content,omitempty"`
-	TtlMs         *uint64                `protobuf:"varint,5,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
-	ExpiresAtMs   *uint64                `protobuf:"varint,6,opt,name=expires_at_ms,json=expiresAtMs,proto3,oneof" json:"expires_at_ms,omitempty"`
-	Size          uint64                 `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Item) Reset() {
-	*x = Item{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Item) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Item) ProtoMessage() {}
-
-func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Item.ProtoReflect.Descriptor instead.
-func (*Item) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *Item) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *Item) GetValue() []byte {
-	if x != nil {
-		return x.Value
-	}
-	return nil
-}
-
-func (x *Item) GetVersion() uint64 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
-func (x *Item) GetContent() ContentKind {
-	if x != nil {
-		return x.Content
-	}
-	return ContentKind_BYTES
-}
-
-func (x *Item) GetTtlMs() uint64 {
-	if x != nil && x.TtlMs != nil {
-		return *x.TtlMs
-	}
-	return 0
-}
-
-func (x *Item) GetExpiresAtMs() uint64 {
-	if x != nil && x.ExpiresAtMs != nil {
-		return *x.ExpiresAtMs
-	}
-	return 0
-}
-
-func (x *Item) GetSize() uint64 {
-	if x != nil {
-		return x.Size
-	}
-	return 0
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{22, 0}
 }
 
 type GetRequest struct {
@@ -1340,7 +215,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[6]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +227,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[6]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +240,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{6}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *GetRequest) GetTable() string {
@@ -1419,7 +294,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[7]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1431,7 +306,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[7]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1444,7 +319,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{7}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *GetResponse) GetItem() *Item {
@@ -1454,141 +329,34 @@ func (x *GetResponse) GetItem() *Item {
 	return nil
 }
 
-type Retry struct {
-	state                protoimpl.MessageState `protogen:"open.v1"`
-	Client               []byte                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
-	Sequence             uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	LowestUnacknowledged uint64                 `protobuf:"varint,3,opt,name=lowest_unacknowledged,json=lowestUnacknowledged,proto3" json:"lowest_unacknowledged,omitempty"`
-	Attempt              uint32                 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	AgeMs                uint64                 `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
-	BatchIndex           uint32                 `protobuf:"varint,6,opt,name=batch_index,json=batchIndex,proto3" json:"batch_index,omitempty"`
-	Fingerprint          uint32                 `protobuf:"fixed32,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	OfNode               bool                   `protobuf:"varint,8,opt,name=of_node,json=ofNode,proto3" json:"of_node,omitempty"`
-	OfRequestId          bool                   `protobuf:"varint,9,opt,name=of_request_id,json=ofRequestId,proto3" json:"of_request_id,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
-}
-
-func (x *Retry) Reset() {
-	*x = Retry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Retry) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Retry) ProtoMessage() {}
-
-func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Retry.ProtoReflect.Descriptor instead.
-func (*Retry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *Retry) GetClient() []byte {
-	if x != nil {
-		return x.Client
-	}
-	return nil
-}
-
-func (x *Retry) GetSequence() uint64 {
-	if x != nil {
-		return x.Sequence
-	}
-	return 0
-}
-
-func (x *Retry) GetLowestUnacknowledged() uint64 {
-	if x != nil {
-		return x.LowestUnacknowledged
-	}
-	return 0
-}
-
-func (x *Retry) GetAttempt() uint32 {
-	if x != nil {
-		return x.Attempt
-	}
-	return 0
-}
-
-func (x *Retry) GetAgeMs() uint64 {
-	if x != nil {
-		return x.AgeMs
-	}
-	return 0
-}
-
-func (x *Retry) GetBatchIndex() uint32 {
-	if x != nil {
-		return x.BatchIndex
-	}
-	return 0
-}
-
-func (x *Retry) GetFingerprint() uint32 {
-	if x != nil {
-		return x.Fingerprint
-	}
-	return 0
-}
-
-func (x *Retry) GetOfNode() bool {
-	if x != nil {
-		return x.OfNode
-	}
-	return false
-}
-
-func (x *Retry) GetOfRequestId() bool {
-	if x != nil {
-		return x.OfRequestId
-	}
-	return false
-}
-
-type Condition struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Is:
-	//
-	//	*Condition_Absent
-	//	*Condition_Exists
-	//	*Condition_Version
-	Is            isCondition_Is `protobuf_oneof:"is"`
+type Item struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Content       ContentKind            `protobuf:"varint,4,opt,name=content,proto3,enum=trilith.client.wire.ContentKind" json:"content,omitempty"`
+	TtlMs         *uint64                `protobuf:"varint,5,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
+	ExpiresAtMs   *uint64                `protobuf:"varint,6,opt,name=expires_at_ms,json=expiresAtMs,proto3,oneof" json:"expires_at_ms,omitempty"`
+	Size          uint64                 `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Condition) Reset() {
-	*x = Condition{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[9]
+func (x *Item) Reset() {
+	*x = Item{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Condition) String() string {
+func (x *Item) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Condition) ProtoMessage() {}
+func (*Item) ProtoMessage() {}
 
-func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[9]
+func (x *Item) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,66 +367,59 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Condition.ProtoReflect.Descriptor instead.
-func (*Condition) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{9}
+// Deprecated: Use Item.ProtoReflect.Descriptor instead.
+func (*Item) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *Condition) GetIs() isCondition_Is {
+func (x *Item) GetKey() []byte {
 	if x != nil {
-		return x.Is
+		return x.Key
 	}
 	return nil
 }
 
-func (x *Condition) GetAbsent() bool {
+func (x *Item) GetValue() []byte {
 	if x != nil {
-		if x, ok := x.Is.(*Condition_Absent); ok {
-			return x.Absent
-		}
+		return x.Value
 	}
-	return false
+	return nil
 }
 
-func (x *Condition) GetExists() bool {
+func (x *Item) GetVersion() uint64 {
 	if x != nil {
-		if x, ok := x.Is.(*Condition_Exists); ok {
-			return x.Exists
-		}
-	}
-	return false
-}
-
-func (x *Condition) GetVersion() uint64 {
-	if x != nil {
-		if x, ok := x.Is.(*Condition_Version); ok {
-			return x.Version
-		}
+		return x.Version
 	}
 	return 0
 }
 
-type isCondition_Is interface {
-	isCondition_Is()
+func (x *Item) GetContent() ContentKind {
+	if x != nil {
+		return x.Content
+	}
+	return ContentKind_CONTENT_KIND_BYTES
 }
 
-type Condition_Absent struct {
-	Absent bool `protobuf:"varint,1,opt,name=absent,proto3,oneof"`
+func (x *Item) GetTtlMs() uint64 {
+	if x != nil && x.TtlMs != nil {
+		return *x.TtlMs
+	}
+	return 0
 }
 
-type Condition_Exists struct {
-	Exists bool `protobuf:"varint,2,opt,name=exists,proto3,oneof"`
+func (x *Item) GetExpiresAtMs() uint64 {
+	if x != nil && x.ExpiresAtMs != nil {
+		return *x.ExpiresAtMs
+	}
+	return 0
 }
 
-type Condition_Version struct {
-	Version uint64 `protobuf:"varint,3,opt,name=version,proto3,oneof"`
+func (x *Item) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
 }
-
-func (*Condition_Absent) isCondition_Is() {}
-
-func (*Condition_Exists) isCondition_Is() {}
-
-func (*Condition_Version) isCondition_Is() {}
 
 type PutRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1667,16 +428,17 @@ type PutRequest struct {
 	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	Condition     *Condition             `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
 	TtlMs         uint64                 `protobuf:"varint,5,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	Content       ContentKind            `protobuf:"varint,6,opt,name=content,proto3,enum=trilith.v1.ContentKind" json:"content,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,7,opt,name=retry,proto3" json:"retry,omitempty"`
-	ExpiresAtMs   uint64                 `protobuf:"varint,8,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	ExpiresAtMs   uint64                 `protobuf:"varint,6,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	Content       ContentKind            `protobuf:"varint,7,opt,name=content,proto3,enum=trilith.client.wire.ContentKind" json:"content,omitempty"`
+	RequestId     string                 `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Sequence      *Sequence              `protobuf:"bytes,9,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutRequest) Reset() {
 	*x = PutRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[10]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +450,7 @@ func (x *PutRequest) String() string {
 func (*PutRequest) ProtoMessage() {}
 
 func (x *PutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[10]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +463,7 @@ func (x *PutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRequest.ProtoReflect.Descriptor instead.
 func (*PutRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{10}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PutRequest) GetTable() string {
@@ -1739,20 +501,6 @@ func (x *PutRequest) GetTtlMs() uint64 {
 	return 0
 }
 
-func (x *PutRequest) GetContent() ContentKind {
-	if x != nil {
-		return x.Content
-	}
-	return ContentKind_BYTES
-}
-
-func (x *PutRequest) GetRetry() *Retry {
-	if x != nil {
-		return x.Retry
-	}
-	return nil
-}
-
 func (x *PutRequest) GetExpiresAtMs() uint64 {
 	if x != nil {
 		return x.ExpiresAtMs
@@ -1760,17 +508,37 @@ func (x *PutRequest) GetExpiresAtMs() uint64 {
 	return 0
 }
 
+func (x *PutRequest) GetContent() ContentKind {
+	if x != nil {
+		return x.Content
+	}
+	return ContentKind_CONTENT_KIND_BYTES
+}
+
+func (x *PutRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *PutRequest) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
+	}
+	return nil
+}
+
 type PutResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Applied       bool                   `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutResponse) Reset() {
 	*x = PutResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[11]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +550,7 @@ func (x *PutResponse) String() string {
 func (*PutResponse) ProtoMessage() {}
 
 func (x *PutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[11]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,14 +563,7 @@ func (x *PutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutResponse.ProtoReflect.Descriptor instead.
 func (*PutResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *PutResponse) GetApplied() bool {
-	if x != nil {
-		return x.Applied
-	}
-	return false
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PutResponse) GetVersion() uint64 {
@@ -1812,19 +573,102 @@ func (x *PutResponse) GetVersion() uint64 {
 	return 0
 }
 
+type Condition struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Is:
+	//
+	//	*Condition_Exists
+	//	*Condition_Version
+	Is            isCondition_Is `protobuf_oneof:"is"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Condition) Reset() {
+	*x = Condition{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Condition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Condition) ProtoMessage() {}
+
+func (x *Condition) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Condition.ProtoReflect.Descriptor instead.
+func (*Condition) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Condition) GetIs() isCondition_Is {
+	if x != nil {
+		return x.Is
+	}
+	return nil
+}
+
+func (x *Condition) GetExists() bool {
+	if x != nil {
+		if x, ok := x.Is.(*Condition_Exists); ok {
+			return x.Exists
+		}
+	}
+	return false
+}
+
+func (x *Condition) GetVersion() uint64 {
+	if x != nil {
+		if x, ok := x.Is.(*Condition_Version); ok {
+			return x.Version
+		}
+	}
+	return 0
+}
+
+type isCondition_Is interface {
+	isCondition_Is()
+}
+
+type Condition_Exists struct {
+	Exists bool `protobuf:"varint,1,opt,name=exists,proto3,oneof"`
+}
+
+type Condition_Version struct {
+	Version uint64 `protobuf:"varint,2,opt,name=version,proto3,oneof"`
+}
+
+func (*Condition_Exists) isCondition_Is() {}
+
+func (*Condition_Version) isCondition_Is() {}
+
 type DeleteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
 	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Condition     *Condition             `protobuf:"bytes,3,opt,name=condition,proto3" json:"condition,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Sequence      *Sequence              `protobuf:"bytes,5,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteRequest) Reset() {
 	*x = DeleteRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[12]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +680,7 @@ func (x *DeleteRequest) String() string {
 func (*DeleteRequest) ProtoMessage() {}
 
 func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[12]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +693,7 @@ func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{12}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeleteRequest) GetTable() string {
@@ -1873,9 +717,16 @@ func (x *DeleteRequest) GetCondition() *Condition {
 	return nil
 }
 
-func (x *DeleteRequest) GetRetry() *Retry {
+func (x *DeleteRequest) GetRequestId() string {
 	if x != nil {
-		return x.Retry
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *DeleteRequest) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
 	}
 	return nil
 }
@@ -1883,14 +734,13 @@ func (x *DeleteRequest) GetRetry() *Retry {
 type DeleteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Deleted       bool                   `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteResponse) Reset() {
 	*x = DeleteResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[13]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1902,7 +752,7 @@ func (x *DeleteResponse) String() string {
 func (*DeleteResponse) ProtoMessage() {}
 
 func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[13]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +765,7 @@ func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{13}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeleteResponse) GetDeleted() bool {
@@ -1925,9 +775,2622 @@ func (x *DeleteResponse) GetDeleted() bool {
 	return false
 }
 
-func (x *DeleteResponse) GetVersion() uint64 {
+type ModifyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Table string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Key   []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// Types that are valid to be assigned to Change:
+	//
+	//	*ModifyRequest_Add
+	//	*ModifyRequest_AddDecimal
+	//	*ModifyRequest_Renew
+	//	*ModifyRequest_MergePatch
+	//	*ModifyRequest_JsonPatch
+	//	*ModifyRequest_Append
+	//	*ModifyRequest_Overwrite
+	//	*ModifyRequest_Replace
+	//	*ModifyRequest_Take
+	Change        isModifyRequest_Change `protobuf_oneof:"change"`
+	Condition     *Condition             `protobuf:"bytes,12,opt,name=condition,proto3" json:"condition,omitempty"`
+	ReturnBefore  bool                   `protobuf:"varint,13,opt,name=return_before,json=returnBefore,proto3" json:"return_before,omitempty"`
+	RequestId     string                 `protobuf:"bytes,14,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Sequence      *Sequence              `protobuf:"bytes,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ModifyRequest) Reset() {
+	*x = ModifyRequest{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ModifyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ModifyRequest) ProtoMessage() {}
+
+func (x *ModifyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ModifyRequest.ProtoReflect.Descriptor instead.
+func (*ModifyRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ModifyRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *ModifyRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetChange() isModifyRequest_Change {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetAdd() int64 {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_Add); ok {
+			return x.Add
+		}
+	}
+	return 0
+}
+
+func (x *ModifyRequest) GetAddDecimal() string {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_AddDecimal); ok {
+			return x.AddDecimal
+		}
+	}
+	return ""
+}
+
+func (x *ModifyRequest) GetRenew() *Renew {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_Renew); ok {
+			return x.Renew
+		}
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetMergePatch() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_MergePatch); ok {
+			return x.MergePatch
+		}
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetJsonPatch() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_JsonPatch); ok {
+			return x.JsonPatch
+		}
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetAppend() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_Append); ok {
+			return x.Append
+		}
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetOverwrite() *Overwrite {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_Overwrite); ok {
+			return x.Overwrite
+		}
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetReplace() *Replace {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_Replace); ok {
+			return x.Replace
+		}
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetTake() *Take {
+	if x != nil {
+		if x, ok := x.Change.(*ModifyRequest_Take); ok {
+			return x.Take
+		}
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
+func (x *ModifyRequest) GetReturnBefore() bool {
+	if x != nil {
+		return x.ReturnBefore
+	}
+	return false
+}
+
+func (x *ModifyRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *ModifyRequest) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
+	}
+	return nil
+}
+
+type isModifyRequest_Change interface {
+	isModifyRequest_Change()
+}
+
+type ModifyRequest_Add struct {
+	Add int64 `protobuf:"zigzag64,3,opt,name=add,proto3,oneof"`
+}
+
+type ModifyRequest_AddDecimal struct {
+	AddDecimal string `protobuf:"bytes,4,opt,name=add_decimal,json=addDecimal,proto3,oneof"`
+}
+
+type ModifyRequest_Renew struct {
+	Renew *Renew `protobuf:"bytes,5,opt,name=renew,proto3,oneof"`
+}
+
+type ModifyRequest_MergePatch struct {
+	MergePatch []byte `protobuf:"bytes,6,opt,name=merge_patch,json=mergePatch,proto3,oneof"`
+}
+
+type ModifyRequest_JsonPatch struct {
+	JsonPatch []byte `protobuf:"bytes,7,opt,name=json_patch,json=jsonPatch,proto3,oneof"`
+}
+
+type ModifyRequest_Append struct {
+	Append []byte `protobuf:"bytes,8,opt,name=append,proto3,oneof"`
+}
+
+type ModifyRequest_Overwrite struct {
+	Overwrite *Overwrite `protobuf:"bytes,9,opt,name=overwrite,proto3,oneof"`
+}
+
+type ModifyRequest_Replace struct {
+	Replace *Replace `protobuf:"bytes,10,opt,name=replace,proto3,oneof"`
+}
+
+type ModifyRequest_Take struct {
+	Take *Take `protobuf:"bytes,11,opt,name=take,proto3,oneof"`
+}
+
+func (*ModifyRequest_Add) isModifyRequest_Change() {}
+
+func (*ModifyRequest_AddDecimal) isModifyRequest_Change() {}
+
+func (*ModifyRequest_Renew) isModifyRequest_Change() {}
+
+func (*ModifyRequest_MergePatch) isModifyRequest_Change() {}
+
+func (*ModifyRequest_JsonPatch) isModifyRequest_Change() {}
+
+func (*ModifyRequest_Append) isModifyRequest_Change() {}
+
+func (*ModifyRequest_Overwrite) isModifyRequest_Change() {}
+
+func (*ModifyRequest_Replace) isModifyRequest_Change() {}
+
+func (*ModifyRequest_Take) isModifyRequest_Change() {}
+
+type ModifyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Number        int64                  `protobuf:"zigzag64,2,opt,name=number,proto3" json:"number,omitempty"`
+	Decimal       string                 `protobuf:"bytes,3,opt,name=decimal,proto3" json:"decimal,omitempty"`
+	Size          uint64                 `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
+	Before        *Item                  `protobuf:"bytes,5,opt,name=before,proto3" json:"before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ModifyResponse) Reset() {
+	*x = ModifyResponse{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ModifyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ModifyResponse) ProtoMessage() {}
+
+func (x *ModifyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ModifyResponse.ProtoReflect.Descriptor instead.
+func (*ModifyResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ModifyResponse) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
+	}
+	return 0
+}
+
+func (x *ModifyResponse) GetNumber() int64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *ModifyResponse) GetDecimal() string {
+	if x != nil {
+		return x.Decimal
+	}
+	return ""
+}
+
+func (x *ModifyResponse) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *ModifyResponse) GetBefore() *Item {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+type Renew struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lifetime      *Lifetime              `protobuf:"bytes,1,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	Only          Renew_Only             `protobuf:"varint,2,opt,name=only,proto3,enum=trilith.client.wire.Renew_Only" json:"only,omitempty"`
+	KeepVersion   bool                   `protobuf:"varint,3,opt,name=keep_version,json=keepVersion,proto3" json:"keep_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Renew) Reset() {
+	*x = Renew{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Renew) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Renew) ProtoMessage() {}
+
+func (x *Renew) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Renew.ProtoReflect.Descriptor instead.
+func (*Renew) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Renew) GetLifetime() *Lifetime {
+	if x != nil {
+		return x.Lifetime
+	}
+	return nil
+}
+
+func (x *Renew) GetOnly() Renew_Only {
+	if x != nil {
+		return x.Only
+	}
+	return Renew_ONLY_UNSPECIFIED
+}
+
+func (x *Renew) GetKeepVersion() bool {
+	if x != nil {
+		return x.KeepVersion
+	}
+	return false
+}
+
+type Lifetime struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Lasts:
+	//
+	//	*Lifetime_TtlMs
+	//	*Lifetime_ExpiresAtMs
+	//	*Lifetime_Unchanged_
+	//	*Lifetime_NoExpiry_
+	Lasts         isLifetime_Lasts `protobuf_oneof:"lasts"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lifetime) Reset() {
+	*x = Lifetime{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lifetime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lifetime) ProtoMessage() {}
+
+func (x *Lifetime) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lifetime.ProtoReflect.Descriptor instead.
+func (*Lifetime) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Lifetime) GetLasts() isLifetime_Lasts {
+	if x != nil {
+		return x.Lasts
+	}
+	return nil
+}
+
+func (x *Lifetime) GetTtlMs() uint64 {
+	if x != nil {
+		if x, ok := x.Lasts.(*Lifetime_TtlMs); ok {
+			return x.TtlMs
+		}
+	}
+	return 0
+}
+
+func (x *Lifetime) GetExpiresAtMs() uint64 {
+	if x != nil {
+		if x, ok := x.Lasts.(*Lifetime_ExpiresAtMs); ok {
+			return x.ExpiresAtMs
+		}
+	}
+	return 0
+}
+
+func (x *Lifetime) GetUnchanged() *Lifetime_Unchanged {
+	if x != nil {
+		if x, ok := x.Lasts.(*Lifetime_Unchanged_); ok {
+			return x.Unchanged
+		}
+	}
+	return nil
+}
+
+func (x *Lifetime) GetNoExpiry() *Lifetime_NoExpiry {
+	if x != nil {
+		if x, ok := x.Lasts.(*Lifetime_NoExpiry_); ok {
+			return x.NoExpiry
+		}
+	}
+	return nil
+}
+
+type isLifetime_Lasts interface {
+	isLifetime_Lasts()
+}
+
+type Lifetime_TtlMs struct {
+	TtlMs uint64 `protobuf:"varint,1,opt,name=ttl_ms,json=ttlMs,proto3,oneof"`
+}
+
+type Lifetime_ExpiresAtMs struct {
+	ExpiresAtMs uint64 `protobuf:"varint,2,opt,name=expires_at_ms,json=expiresAtMs,proto3,oneof"`
+}
+
+type Lifetime_Unchanged_ struct {
+	Unchanged *Lifetime_Unchanged `protobuf:"bytes,3,opt,name=unchanged,proto3,oneof"`
+}
+
+type Lifetime_NoExpiry_ struct {
+	NoExpiry *Lifetime_NoExpiry `protobuf:"bytes,4,opt,name=no_expiry,json=noExpiry,proto3,oneof"`
+}
+
+func (*Lifetime_TtlMs) isLifetime_Lasts() {}
+
+func (*Lifetime_ExpiresAtMs) isLifetime_Lasts() {}
+
+func (*Lifetime_Unchanged_) isLifetime_Lasts() {}
+
+func (*Lifetime_NoExpiry_) isLifetime_Lasts() {}
+
+type Overwrite struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offset        uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Overwrite) Reset() {
+	*x = Overwrite{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Overwrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Overwrite) ProtoMessage() {}
+
+func (x *Overwrite) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Overwrite.ProtoReflect.Descriptor instead.
+func (*Overwrite) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Overwrite) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Overwrite) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+type Replace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Value         []byte                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	Content       ContentKind            `protobuf:"varint,2,opt,name=content,proto3,enum=trilith.client.wire.ContentKind" json:"content,omitempty"`
+	Lifetime      *Lifetime              `protobuf:"bytes,3,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replace) Reset() {
+	*x = Replace{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replace) ProtoMessage() {}
+
+func (x *Replace) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replace.ProtoReflect.Descriptor instead.
+func (*Replace) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Replace) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *Replace) GetContent() ContentKind {
+	if x != nil {
+		return x.Content
+	}
+	return ContentKind_CONTENT_KIND_BYTES
+}
+
+func (x *Replace) GetLifetime() *Lifetime {
+	if x != nil {
+		return x.Lifetime
+	}
+	return nil
+}
+
+type Take struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Take) Reset() {
+	*x = Take{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Take) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Take) ProtoMessage() {}
+
+func (x *Take) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Take.ProtoReflect.Descriptor instead.
+func (*Take) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{14}
+}
+
+type ScanRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Prefix        []byte                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Start         []byte                 `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
+	End           []byte                 `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
+	Limit         uint64                 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	Cursor        []byte                 `protobuf:"bytes,6,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Reverse       bool                   `protobuf:"varint,7,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	KeysOnly      bool                   `protobuf:"varint,8,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
+	Stale         bool                   `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
+	Filter        string                 `protobuf:"bytes,10,opt,name=filter,proto3" json:"filter,omitempty"`
+	Paths         []string               `protobuf:"bytes,11,rep,name=paths,proto3" json:"paths,omitempty"`
+	SnapshotMs    uint64                 `protobuf:"varint,12,opt,name=snapshot_ms,json=snapshotMs,proto3" json:"snapshot_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScanRequest) Reset() {
+	*x = ScanRequest{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScanRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScanRequest) ProtoMessage() {}
+
+func (x *ScanRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
+func (*ScanRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ScanRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *ScanRequest) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ScanRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *ScanRequest) GetKeysOnly() bool {
+	if x != nil {
+		return x.KeysOnly
+	}
+	return false
+}
+
+func (x *ScanRequest) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *ScanRequest) GetFilter() string {
+	if x != nil {
+		return x.Filter
+	}
+	return ""
+}
+
+func (x *ScanRequest) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetSnapshotMs() uint64 {
+	if x != nil {
+		return x.SnapshotMs
+	}
+	return 0
+}
+
+type ScanResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         []*Item                `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	Cursor        []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScanResponse) Reset() {
+	*x = ScanResponse{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScanResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScanResponse) ProtoMessage() {}
+
+func (x *ScanResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
+func (*ScanResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ScanResponse) GetItems() []*Item {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *ScanResponse) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+type WatchRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Request:
+	//
+	//	*WatchRequest_Begin
+	//	*WatchRequest_Add
+	//	*WatchRequest_Remove
+	Request       isWatchRequest_Request `protobuf_oneof:"request"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchRequest) Reset() {
+	*x = WatchRequest{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchRequest) ProtoMessage() {}
+
+func (x *WatchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
+func (*WatchRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *WatchRequest) GetRequest() isWatchRequest_Request {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *WatchRequest) GetBegin() *BeginWatch {
+	if x != nil {
+		if x, ok := x.Request.(*WatchRequest_Begin); ok {
+			return x.Begin
+		}
+	}
+	return nil
+}
+
+func (x *WatchRequest) GetAdd() *Interest {
+	if x != nil {
+		if x, ok := x.Request.(*WatchRequest_Add); ok {
+			return x.Add
+		}
+	}
+	return nil
+}
+
+func (x *WatchRequest) GetRemove() uint64 {
+	if x != nil {
+		if x, ok := x.Request.(*WatchRequest_Remove); ok {
+			return x.Remove
+		}
+	}
+	return 0
+}
+
+type isWatchRequest_Request interface {
+	isWatchRequest_Request()
+}
+
+type WatchRequest_Begin struct {
+	Begin *BeginWatch `protobuf:"bytes,1,opt,name=begin,proto3,oneof"`
+}
+
+type WatchRequest_Add struct {
+	Add *Interest `protobuf:"bytes,2,opt,name=add,proto3,oneof"`
+}
+
+type WatchRequest_Remove struct {
+	Remove uint64 `protobuf:"varint,3,opt,name=remove,proto3,oneof"`
+}
+
+func (*WatchRequest_Begin) isWatchRequest_Request() {}
+
+func (*WatchRequest_Add) isWatchRequest_Request() {}
+
+func (*WatchRequest_Remove) isWatchRequest_Request() {}
+
+type WatchResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Events        []*Event               `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Added         []uint64               `protobuf:"varint,3,rep,packed,name=added,proto3" json:"added,omitempty"`
+	ItemsSent     bool                   `protobuf:"varint,4,opt,name=items_sent,json=itemsSent,proto3" json:"items_sent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchResponse) Reset() {
+	*x = WatchResponse{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchResponse) ProtoMessage() {}
+
+func (x *WatchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
+func (*WatchResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *WatchResponse) GetEvents() []*Event {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *WatchResponse) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *WatchResponse) GetAdded() []uint64 {
+	if x != nil {
+		return x.Added
+	}
+	return nil
+}
+
+func (x *WatchResponse) GetItemsSent() bool {
+	if x != nil {
+		return x.ItemsSent
+	}
+	return false
+}
+
+type BeginWatch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Interests     []*Interest            `protobuf:"bytes,2,rep,name=interests,proto3" json:"interests,omitempty"`
+	Token         []byte                 `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	WithItems     bool                   `protobuf:"varint,4,opt,name=with_items,json=withItems,proto3" json:"with_items,omitempty"`
+	ProgressMs    uint64                 `protobuf:"varint,5,opt,name=progress_ms,json=progressMs,proto3" json:"progress_ms,omitempty"`
+	MaxEvents     uint32                 `protobuf:"varint,6,opt,name=max_events,json=maxEvents,proto3" json:"max_events,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginWatch) Reset() {
+	*x = BeginWatch{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginWatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginWatch) ProtoMessage() {}
+
+func (x *BeginWatch) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginWatch.ProtoReflect.Descriptor instead.
+func (*BeginWatch) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *BeginWatch) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *BeginWatch) GetInterests() []*Interest {
+	if x != nil {
+		return x.Interests
+	}
+	return nil
+}
+
+func (x *BeginWatch) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *BeginWatch) GetWithItems() bool {
+	if x != nil {
+		return x.WithItems
+	}
+	return false
+}
+
+func (x *BeginWatch) GetProgressMs() uint64 {
+	if x != nil {
+		return x.ProgressMs
+	}
+	return 0
+}
+
+func (x *BeginWatch) GetMaxEvents() uint32 {
+	if x != nil {
+		return x.MaxEvents
+	}
+	return 0
+}
+
+type Interest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Types that are valid to be assigned to Which:
+	//
+	//	*Interest_Key
+	//	*Interest_Prefix
+	//	*Interest_Range
+	Which         isInterest_Which `protobuf_oneof:"which"`
+	WithoutValues bool             `protobuf:"varint,5,opt,name=without_values,json=withoutValues,proto3" json:"without_values,omitempty"`
+	Before        bool             `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Interest) Reset() {
+	*x = Interest{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Interest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Interest) ProtoMessage() {}
+
+func (x *Interest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Interest.ProtoReflect.Descriptor instead.
+func (*Interest) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Interest) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Interest) GetWhich() isInterest_Which {
+	if x != nil {
+		return x.Which
+	}
+	return nil
+}
+
+func (x *Interest) GetKey() []byte {
+	if x != nil {
+		if x, ok := x.Which.(*Interest_Key); ok {
+			return x.Key
+		}
+	}
+	return nil
+}
+
+func (x *Interest) GetPrefix() []byte {
+	if x != nil {
+		if x, ok := x.Which.(*Interest_Prefix); ok {
+			return x.Prefix
+		}
+	}
+	return nil
+}
+
+func (x *Interest) GetRange() *KeyRange {
+	if x != nil {
+		if x, ok := x.Which.(*Interest_Range); ok {
+			return x.Range
+		}
+	}
+	return nil
+}
+
+func (x *Interest) GetWithoutValues() bool {
+	if x != nil {
+		return x.WithoutValues
+	}
+	return false
+}
+
+func (x *Interest) GetBefore() bool {
+	if x != nil {
+		return x.Before
+	}
+	return false
+}
+
+type isInterest_Which interface {
+	isInterest_Which()
+}
+
+type Interest_Key struct {
+	Key []byte `protobuf:"bytes,2,opt,name=key,proto3,oneof"`
+}
+
+type Interest_Prefix struct {
+	Prefix []byte `protobuf:"bytes,3,opt,name=prefix,proto3,oneof"`
+}
+
+type Interest_Range struct {
+	Range *KeyRange `protobuf:"bytes,4,opt,name=range,proto3,oneof"`
+}
+
+func (*Interest_Key) isInterest_Which() {}
+
+func (*Interest_Prefix) isInterest_Which() {}
+
+func (*Interest_Range) isInterest_Which() {}
+
+type KeyRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	End           []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyRange) Reset() {
+	*x = KeyRange{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyRange) ProtoMessage() {}
+
+func (x *KeyRange) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyRange.ProtoReflect.Descriptor instead.
+func (*KeyRange) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *KeyRange) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *KeyRange) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+type Event struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          Event_Kind             `protobuf:"varint,1,opt,name=kind,proto3,enum=trilith.client.wire.Event_Kind" json:"kind,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Item          *Item                  `protobuf:"bytes,3,opt,name=item,proto3" json:"item,omitempty"`
+	Before        *Item                  `protobuf:"bytes,4,opt,name=before,proto3" json:"before,omitempty"`
+	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	Partition     uint64                 `protobuf:"varint,6,opt,name=partition,proto3" json:"partition,omitempty"`
+	ClockMs       uint64                 `protobuf:"varint,7,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
+	Interests     []uint64               `protobuf:"varint,8,rep,packed,name=interests,proto3" json:"interests,omitempty"`
+	FirstSlot     uint32                 `protobuf:"varint,9,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
+	LastSlot      uint32                 `protobuf:"varint,10,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
+	RedisEvents   *string                `protobuf:"bytes,11,opt,name=redis_events,json=redisEvents,proto3,oneof" json:"redis_events,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Event) Reset() {
+	*x = Event{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Event) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Event) ProtoMessage() {}
+
+func (x *Event) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Event.ProtoReflect.Descriptor instead.
+func (*Event) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Event) GetKind() Event_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Event_KIND_UNSPECIFIED
+}
+
+func (x *Event) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Event) GetItem() *Item {
+	if x != nil {
+		return x.Item
+	}
+	return nil
+}
+
+func (x *Event) GetBefore() *Item {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *Event) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *Event) GetPartition() uint64 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Event) GetClockMs() uint64 {
+	if x != nil {
+		return x.ClockMs
+	}
+	return 0
+}
+
+func (x *Event) GetInterests() []uint64 {
+	if x != nil {
+		return x.Interests
+	}
+	return nil
+}
+
+func (x *Event) GetFirstSlot() uint32 {
+	if x != nil {
+		return x.FirstSlot
+	}
+	return 0
+}
+
+func (x *Event) GetLastSlot() uint32 {
+	if x != nil {
+		return x.LastSlot
+	}
+	return 0
+}
+
+func (x *Event) GetRedisEvents() string {
+	if x != nil && x.RedisEvents != nil {
+		return *x.RedisEvents
+	}
+	return ""
+}
+
+type TxnRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Compares      []*Compare             `protobuf:"bytes,2,rep,name=compares,proto3" json:"compares,omitempty"`
+	Then          []*Operation           `protobuf:"bytes,3,rep,name=then,proto3" json:"then,omitempty"`
+	Otherwise     []*Operation           `protobuf:"bytes,4,rep,name=otherwise,proto3" json:"otherwise,omitempty"`
+	MaxReadBytes  uint64                 `protobuf:"varint,5,opt,name=max_read_bytes,json=maxReadBytes,proto3" json:"max_read_bytes,omitempty"`
+	RequestId     string                 `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Sequence      *Sequence              `protobuf:"bytes,7,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TxnRequest) Reset() {
+	*x = TxnRequest{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TxnRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TxnRequest) ProtoMessage() {}
+
+func (x *TxnRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
+func (*TxnRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *TxnRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *TxnRequest) GetCompares() []*Compare {
+	if x != nil {
+		return x.Compares
+	}
+	return nil
+}
+
+func (x *TxnRequest) GetThen() []*Operation {
+	if x != nil {
+		return x.Then
+	}
+	return nil
+}
+
+func (x *TxnRequest) GetOtherwise() []*Operation {
+	if x != nil {
+		return x.Otherwise
+	}
+	return nil
+}
+
+func (x *TxnRequest) GetMaxReadBytes() uint64 {
+	if x != nil {
+		return x.MaxReadBytes
+	}
+	return 0
+}
+
+func (x *TxnRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *TxnRequest) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
+	}
+	return nil
+}
+
+type TxnResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Succeeded     *bool                  `protobuf:"varint,1,opt,name=succeeded,proto3,oneof" json:"succeeded,omitempty"`
+	Results       []*Result              `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TxnResponse) Reset() {
+	*x = TxnResponse{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TxnResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TxnResponse) ProtoMessage() {}
+
+func (x *TxnResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
+func (*TxnResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *TxnResponse) GetSucceeded() bool {
+	if x != nil && x.Succeeded != nil {
+		return *x.Succeeded
+	}
+	return false
+}
+
+func (x *TxnResponse) GetResults() []*Result {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+type Compare struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Types that are valid to be assigned to That:
+	//
+	//	*Compare_Exists
+	//	*Compare_VersionEquals
+	//	*Compare_VersionBelow
+	//	*Compare_ValueEquals
+	//	*Compare_Matches
+	That          isCompare_That `protobuf_oneof:"that"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Compare) Reset() {
+	*x = Compare{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Compare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Compare) ProtoMessage() {}
+
+func (x *Compare) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Compare.ProtoReflect.Descriptor instead.
+func (*Compare) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Compare) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Compare) GetThat() isCompare_That {
+	if x != nil {
+		return x.That
+	}
+	return nil
+}
+
+func (x *Compare) GetExists() bool {
+	if x != nil {
+		if x, ok := x.That.(*Compare_Exists); ok {
+			return x.Exists
+		}
+	}
+	return false
+}
+
+func (x *Compare) GetVersionEquals() uint64 {
+	if x != nil {
+		if x, ok := x.That.(*Compare_VersionEquals); ok {
+			return x.VersionEquals
+		}
+	}
+	return 0
+}
+
+func (x *Compare) GetVersionBelow() uint64 {
+	if x != nil {
+		if x, ok := x.That.(*Compare_VersionBelow); ok {
+			return x.VersionBelow
+		}
+	}
+	return 0
+}
+
+func (x *Compare) GetValueEquals() []byte {
+	if x != nil {
+		if x, ok := x.That.(*Compare_ValueEquals); ok {
+			return x.ValueEquals
+		}
+	}
+	return nil
+}
+
+func (x *Compare) GetMatches() string {
+	if x != nil {
+		if x, ok := x.That.(*Compare_Matches); ok {
+			return x.Matches
+		}
+	}
+	return ""
+}
+
+type isCompare_That interface {
+	isCompare_That()
+}
+
+type Compare_Exists struct {
+	Exists bool `protobuf:"varint,2,opt,name=exists,proto3,oneof"`
+}
+
+type Compare_VersionEquals struct {
+	VersionEquals uint64 `protobuf:"varint,3,opt,name=version_equals,json=versionEquals,proto3,oneof"`
+}
+
+type Compare_VersionBelow struct {
+	VersionBelow uint64 `protobuf:"varint,4,opt,name=version_below,json=versionBelow,proto3,oneof"`
+}
+
+type Compare_ValueEquals struct {
+	ValueEquals []byte `protobuf:"bytes,5,opt,name=value_equals,json=valueEquals,proto3,oneof"`
+}
+
+type Compare_Matches struct {
+	Matches string `protobuf:"bytes,6,opt,name=matches,proto3,oneof"`
+}
+
+func (*Compare_Exists) isCompare_That() {}
+
+func (*Compare_VersionEquals) isCompare_That() {}
+
+func (*Compare_VersionBelow) isCompare_That() {}
+
+func (*Compare_ValueEquals) isCompare_That() {}
+
+func (*Compare_Matches) isCompare_That() {}
+
+type Operation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Operation:
+	//
+	//	*Operation_Get
+	//	*Operation_Put
+	//	*Operation_Delete
+	//	*Operation_Exists
+	//	*Operation_Batch
+	//	*Operation_Txn
+	//	*Operation_Modify
+	//	*Operation_Copy
+	Operation     isOperation_Operation `protobuf_oneof:"operation"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Operation) Reset() {
+	*x = Operation{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Operation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Operation) ProtoMessage() {}
+
+func (x *Operation) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Operation.ProtoReflect.Descriptor instead.
+func (*Operation) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Operation) GetOperation() isOperation_Operation {
+	if x != nil {
+		return x.Operation
+	}
+	return nil
+}
+
+func (x *Operation) GetGet() *GetRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Get); ok {
+			return x.Get
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetPut() *PutRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Put); ok {
+			return x.Put
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetDelete() *DeleteRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Delete); ok {
+			return x.Delete
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetExists() *ExistsRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Exists); ok {
+			return x.Exists
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetBatch() *BatchRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Batch); ok {
+			return x.Batch
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetTxn() *TxnRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Txn); ok {
+			return x.Txn
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetModify() *ModifyRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Modify); ok {
+			return x.Modify
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetCopy() *CopyRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Copy); ok {
+			return x.Copy
+		}
+	}
+	return nil
+}
+
+type isOperation_Operation interface {
+	isOperation_Operation()
+}
+
+type Operation_Get struct {
+	Get *GetRequest `protobuf:"bytes,1,opt,name=get,proto3,oneof"`
+}
+
+type Operation_Put struct {
+	Put *PutRequest `protobuf:"bytes,2,opt,name=put,proto3,oneof"`
+}
+
+type Operation_Delete struct {
+	Delete *DeleteRequest `protobuf:"bytes,3,opt,name=delete,proto3,oneof"`
+}
+
+type Operation_Exists struct {
+	Exists *ExistsRequest `protobuf:"bytes,4,opt,name=exists,proto3,oneof"`
+}
+
+type Operation_Batch struct {
+	Batch *BatchRequest `protobuf:"bytes,5,opt,name=batch,proto3,oneof"`
+}
+
+type Operation_Txn struct {
+	Txn *TxnRequest `protobuf:"bytes,6,opt,name=txn,proto3,oneof"`
+}
+
+type Operation_Modify struct {
+	Modify *ModifyRequest `protobuf:"bytes,7,opt,name=modify,proto3,oneof"`
+}
+
+type Operation_Copy struct {
+	Copy *CopyRequest `protobuf:"bytes,8,opt,name=copy,proto3,oneof"`
+}
+
+func (*Operation_Get) isOperation_Operation() {}
+
+func (*Operation_Put) isOperation_Operation() {}
+
+func (*Operation_Delete) isOperation_Operation() {}
+
+func (*Operation_Exists) isOperation_Operation() {}
+
+func (*Operation_Batch) isOperation_Operation() {}
+
+func (*Operation_Txn) isOperation_Operation() {}
+
+func (*Operation_Modify) isOperation_Operation() {}
+
+func (*Operation_Copy) isOperation_Operation() {}
+
+type Result struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Result:
+	//
+	//	*Result_Get
+	//	*Result_Put
+	//	*Result_Delete
+	//	*Result_Exists
+	//	*Result_Batch
+	//	*Result_Txn
+	//	*Result_Modify
+	//	*Result_Copy
+	//	*Result_Failure
+	Result        isResult_Result `protobuf_oneof:"result"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Result) Reset() {
+	*x = Result{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Result) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Result) ProtoMessage() {}
+
+func (x *Result) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Result.ProtoReflect.Descriptor instead.
+func (*Result) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *Result) GetResult() isResult_Result {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *Result) GetGet() *GetResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Get); ok {
+			return x.Get
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetPut() *PutResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Put); ok {
+			return x.Put
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetDelete() *DeleteResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Delete); ok {
+			return x.Delete
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetExists() *ExistsResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Exists); ok {
+			return x.Exists
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetBatch() *BatchResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Batch); ok {
+			return x.Batch
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetTxn() *TxnResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Txn); ok {
+			return x.Txn
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetModify() *ModifyResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Modify); ok {
+			return x.Modify
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetCopy() *CopyResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Copy); ok {
+			return x.Copy
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetFailure() *Failure {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Failure); ok {
+			return x.Failure
+		}
+	}
+	return nil
+}
+
+type isResult_Result interface {
+	isResult_Result()
+}
+
+type Result_Get struct {
+	Get *GetResponse `protobuf:"bytes,1,opt,name=get,proto3,oneof"`
+}
+
+type Result_Put struct {
+	Put *PutResponse `protobuf:"bytes,2,opt,name=put,proto3,oneof"`
+}
+
+type Result_Delete struct {
+	Delete *DeleteResponse `protobuf:"bytes,3,opt,name=delete,proto3,oneof"`
+}
+
+type Result_Exists struct {
+	Exists *ExistsResponse `protobuf:"bytes,4,opt,name=exists,proto3,oneof"`
+}
+
+type Result_Batch struct {
+	Batch *BatchResponse `protobuf:"bytes,5,opt,name=batch,proto3,oneof"`
+}
+
+type Result_Txn struct {
+	Txn *TxnResponse `protobuf:"bytes,6,opt,name=txn,proto3,oneof"`
+}
+
+type Result_Modify struct {
+	Modify *ModifyResponse `protobuf:"bytes,7,opt,name=modify,proto3,oneof"`
+}
+
+type Result_Copy struct {
+	Copy *CopyResponse `protobuf:"bytes,8,opt,name=copy,proto3,oneof"`
+}
+
+type Result_Failure struct {
+	Failure *Failure `protobuf:"bytes,9,opt,name=failure,proto3,oneof"`
+}
+
+func (*Result_Get) isResult_Result() {}
+
+func (*Result_Put) isResult_Result() {}
+
+func (*Result_Delete) isResult_Result() {}
+
+func (*Result_Exists) isResult_Result() {}
+
+func (*Result_Batch) isResult_Result() {}
+
+func (*Result_Txn) isResult_Result() {}
+
+func (*Result_Modify) isResult_Result() {}
+
+func (*Result_Copy) isResult_Result() {}
+
+func (*Result_Failure) isResult_Result() {}
+
+type BatchRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Operations    []*Operation           `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
+	Atomic        bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
+	MaxReadBytes  uint64                 `protobuf:"varint,4,opt,name=max_read_bytes,json=maxReadBytes,proto3" json:"max_read_bytes,omitempty"`
+	RequestId     string                 `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Sequence      *Sequence              `protobuf:"bytes,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchRequest) Reset() {
+	*x = BatchRequest{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchRequest) ProtoMessage() {}
+
+func (x *BatchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
+func (*BatchRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *BatchRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *BatchRequest) GetOperations() []*Operation {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+func (x *BatchRequest) GetAtomic() bool {
+	if x != nil {
+		return x.Atomic
+	}
+	return false
+}
+
+func (x *BatchRequest) GetMaxReadBytes() uint64 {
+	if x != nil {
+		return x.MaxReadBytes
+	}
+	return 0
+}
+
+func (x *BatchRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *BatchRequest) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
+	}
+	return nil
+}
+
+type BatchResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Results       []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchResponse) Reset() {
+	*x = BatchResponse{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchResponse) ProtoMessage() {}
+
+func (x *BatchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
+func (*BatchResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *BatchResponse) GetResults() []*Result {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+type QueryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Table string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Index string                 `protobuf:"bytes,2,opt,name=index,proto3" json:"index,omitempty"`
+	// Types that are valid to be assigned to Which:
+	//
+	//	*QueryRequest_Equals
+	//	*QueryRequest_AnyOf
+	//	*QueryRequest_Prefix
+	//	*QueryRequest_Range
+	//	*QueryRequest_Missing_
+	Which         isQueryRequest_Which `protobuf_oneof:"which"`
+	Limit         uint64               `protobuf:"varint,8,opt,name=limit,proto3" json:"limit,omitempty"`
+	Cursor        []byte               `protobuf:"bytes,9,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Reverse       bool                 `protobuf:"varint,10,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	KeysOnly      bool                 `protobuf:"varint,11,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
+	Count         bool                 `protobuf:"varint,12,opt,name=count,proto3" json:"count,omitempty"`
+	Stale         bool                 `protobuf:"varint,13,opt,name=stale,proto3" json:"stale,omitempty"`
+	Explain       bool                 `protobuf:"varint,14,opt,name=explain,proto3" json:"explain,omitempty"`
+	SnapshotMs    uint64               `protobuf:"varint,15,opt,name=snapshot_ms,json=snapshotMs,proto3" json:"snapshot_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryRequest) Reset() {
+	*x = QueryRequest{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryRequest) ProtoMessage() {}
+
+func (x *QueryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
+func (*QueryRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *QueryRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *QueryRequest) GetIndex() string {
+	if x != nil {
+		return x.Index
+	}
+	return ""
+}
+
+func (x *QueryRequest) GetWhich() isQueryRequest_Which {
+	if x != nil {
+		return x.Which
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetEquals() string {
+	if x != nil {
+		if x, ok := x.Which.(*QueryRequest_Equals); ok {
+			return x.Equals
+		}
+	}
+	return ""
+}
+
+func (x *QueryRequest) GetAnyOf() *IndexValues {
+	if x != nil {
+		if x, ok := x.Which.(*QueryRequest_AnyOf); ok {
+			return x.AnyOf
+		}
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetPrefix() string {
+	if x != nil {
+		if x, ok := x.Which.(*QueryRequest_Prefix); ok {
+			return x.Prefix
+		}
+	}
+	return ""
+}
+
+func (x *QueryRequest) GetRange() *IndexRange {
+	if x != nil {
+		if x, ok := x.Which.(*QueryRequest_Range); ok {
+			return x.Range
+		}
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetMissing() *QueryRequest_Missing {
+	if x != nil {
+		if x, ok := x.Which.(*QueryRequest_Missing_); ok {
+			return x.Missing
+		}
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *QueryRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *QueryRequest) GetKeysOnly() bool {
+	if x != nil {
+		return x.KeysOnly
+	}
+	return false
+}
+
+func (x *QueryRequest) GetCount() bool {
+	if x != nil {
+		return x.Count
+	}
+	return false
+}
+
+func (x *QueryRequest) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *QueryRequest) GetExplain() bool {
+	if x != nil {
+		return x.Explain
+	}
+	return false
+}
+
+func (x *QueryRequest) GetSnapshotMs() uint64 {
+	if x != nil {
+		return x.SnapshotMs
+	}
+	return 0
+}
+
+type isQueryRequest_Which interface {
+	isQueryRequest_Which()
+}
+
+type QueryRequest_Equals struct {
+	Equals string `protobuf:"bytes,3,opt,name=equals,proto3,oneof"`
+}
+
+type QueryRequest_AnyOf struct {
+	AnyOf *IndexValues `protobuf:"bytes,4,opt,name=any_of,json=anyOf,proto3,oneof"`
+}
+
+type QueryRequest_Prefix struct {
+	Prefix string `protobuf:"bytes,5,opt,name=prefix,proto3,oneof"`
+}
+
+type QueryRequest_Range struct {
+	Range *IndexRange `protobuf:"bytes,6,opt,name=range,proto3,oneof"`
+}
+
+type QueryRequest_Missing_ struct {
+	Missing *QueryRequest_Missing `protobuf:"bytes,7,opt,name=missing,proto3,oneof"`
+}
+
+func (*QueryRequest_Equals) isQueryRequest_Which() {}
+
+func (*QueryRequest_AnyOf) isQueryRequest_Which() {}
+
+func (*QueryRequest_Prefix) isQueryRequest_Which() {}
+
+func (*QueryRequest_Range) isQueryRequest_Which() {}
+
+func (*QueryRequest_Missing_) isQueryRequest_Which() {}
+
+type QueryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         []*Item                `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	Cursor        []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Plan          *QueryPlan             `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryResponse) Reset() {
+	*x = QueryResponse{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryResponse) ProtoMessage() {}
+
+func (x *QueryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
+func (*QueryResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *QueryResponse) GetItems() []*Item {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *QueryResponse) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *QueryResponse) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *QueryResponse) GetPlan() *QueryPlan {
+	if x != nil {
+		return x.Plan
+	}
+	return nil
+}
+
+type IndexValues struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Values        []string               `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexValues) Reset() {
+	*x = IndexValues{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexValues) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexValues) ProtoMessage() {}
+
+func (x *IndexValues) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexValues.ProtoReflect.Descriptor instead.
+func (*IndexValues) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *IndexValues) GetValues() []string {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+type IndexRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         *string                `protobuf:"bytes,1,opt,name=start,proto3,oneof" json:"start,omitempty"`
+	End           *string                `protobuf:"bytes,2,opt,name=end,proto3,oneof" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexRange) Reset() {
+	*x = IndexRange{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexRange) ProtoMessage() {}
+
+func (x *IndexRange) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexRange.ProtoReflect.Descriptor instead.
+func (*IndexRange) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *IndexRange) GetStart() string {
+	if x != nil && x.Start != nil {
+		return *x.Start
+	}
+	return ""
+}
+
+func (x *IndexRange) GetEnd() string {
+	if x != nil && x.End != nil {
+		return *x.End
+	}
+	return ""
+}
+
+type QueryPlan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         *IndexSettings         `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
+	Values        []string               `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
+	Partitions    uint32                 `protobuf:"varint,3,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	Requests      uint32                 `protobuf:"varint,4,opt,name=requests,proto3" json:"requests,omitempty"`
+	Entries       uint64                 `protobuf:"varint,5,opt,name=entries,proto3" json:"entries,omitempty"`
+	Items         uint64                 `protobuf:"varint,6,opt,name=items,proto3" json:"items,omitempty"`
+	Returned      uint64                 `protobuf:"varint,7,opt,name=returned,proto3" json:"returned,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryPlan) Reset() {
+	*x = QueryPlan{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryPlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryPlan) ProtoMessage() {}
+
+func (x *QueryPlan) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryPlan.ProtoReflect.Descriptor instead.
+func (*QueryPlan) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *QueryPlan) GetIndex() *IndexSettings {
+	if x != nil {
+		return x.Index
+	}
+	return nil
+}
+
+func (x *QueryPlan) GetValues() []string {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *QueryPlan) GetPartitions() uint32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return 0
+}
+
+func (x *QueryPlan) GetRequests() uint32 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *QueryPlan) GetEntries() uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
+func (x *QueryPlan) GetItems() uint64 {
+	if x != nil {
+		return x.Items
+	}
+	return 0
+}
+
+func (x *QueryPlan) GetReturned() uint64 {
+	if x != nil {
+		return x.Returned
 	}
 	return 0
 }
@@ -1944,7 +3407,7 @@ type ExistsRequest struct {
 
 func (x *ExistsRequest) Reset() {
 	*x = ExistsRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[14]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +3419,7 @@ func (x *ExistsRequest) String() string {
 func (*ExistsRequest) ProtoMessage() {}
 
 func (x *ExistsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[14]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +3432,7 @@ func (x *ExistsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExistsRequest.ProtoReflect.Descriptor instead.
 func (*ExistsRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{14}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExistsRequest) GetTable() string {
@@ -2009,7 +3472,7 @@ type ExistsResponse struct {
 
 func (x *ExistsResponse) Reset() {
 	*x = ExistsResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[15]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +3484,7 @@ func (x *ExistsResponse) String() string {
 func (*ExistsResponse) ProtoMessage() {}
 
 func (x *ExistsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[15]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +3497,7 @@ func (x *ExistsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExistsResponse.ProtoReflect.Descriptor instead.
 func (*ExistsResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{15}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExistsResponse) GetExists() bool {
@@ -2044,649 +3507,22 @@ func (x *ExistsResponse) GetExists() bool {
 	return false
 }
 
-type Lifetime struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Lasts:
-	//
-	//	*Lifetime_TtlMs
-	//	*Lifetime_ExpiresAtMs
-	//	*Lifetime_Unchanged
-	//	*Lifetime_NoExpiry
-	Lasts         isLifetime_Lasts `protobuf_oneof:"lasts"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Lifetime) Reset() {
-	*x = Lifetime{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[16]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Lifetime) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Lifetime) ProtoMessage() {}
-
-func (x *Lifetime) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[16]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Lifetime.ProtoReflect.Descriptor instead.
-func (*Lifetime) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *Lifetime) GetLasts() isLifetime_Lasts {
-	if x != nil {
-		return x.Lasts
-	}
-	return nil
-}
-
-func (x *Lifetime) GetTtlMs() uint64 {
-	if x != nil {
-		if x, ok := x.Lasts.(*Lifetime_TtlMs); ok {
-			return x.TtlMs
-		}
-	}
-	return 0
-}
-
-func (x *Lifetime) GetExpiresAtMs() uint64 {
-	if x != nil {
-		if x, ok := x.Lasts.(*Lifetime_ExpiresAtMs); ok {
-			return x.ExpiresAtMs
-		}
-	}
-	return 0
-}
-
-func (x *Lifetime) GetUnchanged() bool {
-	if x != nil {
-		if x, ok := x.Lasts.(*Lifetime_Unchanged); ok {
-			return x.Unchanged
-		}
-	}
-	return false
-}
-
-func (x *Lifetime) GetNoExpiry() bool {
-	if x != nil {
-		if x, ok := x.Lasts.(*Lifetime_NoExpiry); ok {
-			return x.NoExpiry
-		}
-	}
-	return false
-}
-
-type isLifetime_Lasts interface {
-	isLifetime_Lasts()
-}
-
-type Lifetime_TtlMs struct {
-	TtlMs uint64 `protobuf:"varint,1,opt,name=ttl_ms,json=ttlMs,proto3,oneof"`
-}
-
-type Lifetime_ExpiresAtMs struct {
-	ExpiresAtMs uint64 `protobuf:"varint,2,opt,name=expires_at_ms,json=expiresAtMs,proto3,oneof"`
-}
-
-type Lifetime_Unchanged struct {
-	Unchanged bool `protobuf:"varint,3,opt,name=unchanged,proto3,oneof"`
-}
-
-type Lifetime_NoExpiry struct {
-	NoExpiry bool `protobuf:"varint,4,opt,name=no_expiry,json=noExpiry,proto3,oneof"`
-}
-
-func (*Lifetime_TtlMs) isLifetime_Lasts() {}
-
-func (*Lifetime_ExpiresAtMs) isLifetime_Lasts() {}
-
-func (*Lifetime_Unchanged) isLifetime_Lasts() {}
-
-func (*Lifetime_NoExpiry) isLifetime_Lasts() {}
-
-type ModifyRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Table string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Key   []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Types that are valid to be assigned to Change:
-	//
-	//	*ModifyRequest_Replace
-	//	*ModifyRequest_Take
-	//	*ModifyRequest_Renew
-	//	*ModifyRequest_Add
-	//	*ModifyRequest_AddDecimal
-	//	*ModifyRequest_Append
-	//	*ModifyRequest_Overwrite
-	//	*ModifyRequest_MergePatch
-	//	*ModifyRequest_JsonPatch
-	Change        isModifyRequest_Change `protobuf_oneof:"change"`
-	ReturnBefore  bool                   `protobuf:"varint,10,opt,name=return_before,json=returnBefore,proto3" json:"return_before,omitempty"`
-	MaxBytes      uint64                 `protobuf:"varint,11,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,12,opt,name=retry,proto3" json:"retry,omitempty"`
-	DefaultTtlMs  uint64                 `protobuf:"varint,13,opt,name=default_ttl_ms,json=defaultTtlMs,proto3" json:"default_ttl_ms,omitempty"`
-	Condition     *Condition             `protobuf:"bytes,16,opt,name=condition,proto3" json:"condition,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ModifyRequest) Reset() {
-	*x = ModifyRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[17]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ModifyRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ModifyRequest) ProtoMessage() {}
-
-func (x *ModifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[17]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ModifyRequest.ProtoReflect.Descriptor instead.
-func (*ModifyRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{17}
-}
-
-func (x *ModifyRequest) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *ModifyRequest) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetChange() isModifyRequest_Change {
-	if x != nil {
-		return x.Change
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetReplace() *Replace {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_Replace); ok {
-			return x.Replace
-		}
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetTake() bool {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_Take); ok {
-			return x.Take
-		}
-	}
-	return false
-}
-
-func (x *ModifyRequest) GetRenew() *Renew {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_Renew); ok {
-			return x.Renew
-		}
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetAdd() int64 {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_Add); ok {
-			return x.Add
-		}
-	}
-	return 0
-}
-
-func (x *ModifyRequest) GetAddDecimal() string {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_AddDecimal); ok {
-			return x.AddDecimal
-		}
-	}
-	return ""
-}
-
-func (x *ModifyRequest) GetAppend() []byte {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_Append); ok {
-			return x.Append
-		}
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetOverwrite() *Overwrite {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_Overwrite); ok {
-			return x.Overwrite
-		}
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetMergePatch() []byte {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_MergePatch); ok {
-			return x.MergePatch
-		}
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetJsonPatch() []byte {
-	if x != nil {
-		if x, ok := x.Change.(*ModifyRequest_JsonPatch); ok {
-			return x.JsonPatch
-		}
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetReturnBefore() bool {
-	if x != nil {
-		return x.ReturnBefore
-	}
-	return false
-}
-
-func (x *ModifyRequest) GetMaxBytes() uint64 {
-	if x != nil {
-		return x.MaxBytes
-	}
-	return 0
-}
-
-func (x *ModifyRequest) GetRetry() *Retry {
-	if x != nil {
-		return x.Retry
-	}
-	return nil
-}
-
-func (x *ModifyRequest) GetDefaultTtlMs() uint64 {
-	if x != nil {
-		return x.DefaultTtlMs
-	}
-	return 0
-}
-
-func (x *ModifyRequest) GetCondition() *Condition {
-	if x != nil {
-		return x.Condition
-	}
-	return nil
-}
-
-type isModifyRequest_Change interface {
-	isModifyRequest_Change()
-}
-
-type ModifyRequest_Replace struct {
-	Replace *Replace `protobuf:"bytes,3,opt,name=replace,proto3,oneof"`
-}
-
-type ModifyRequest_Take struct {
-	Take bool `protobuf:"varint,4,opt,name=take,proto3,oneof"`
-}
-
-type ModifyRequest_Renew struct {
-	Renew *Renew `protobuf:"bytes,5,opt,name=renew,proto3,oneof"`
-}
-
-type ModifyRequest_Add struct {
-	Add int64 `protobuf:"zigzag64,6,opt,name=add,proto3,oneof"`
-}
-
-type ModifyRequest_AddDecimal struct {
-	AddDecimal string `protobuf:"bytes,7,opt,name=add_decimal,json=addDecimal,proto3,oneof"`
-}
-
-type ModifyRequest_Append struct {
-	Append []byte `protobuf:"bytes,8,opt,name=append,proto3,oneof"`
-}
-
-type ModifyRequest_Overwrite struct {
-	Overwrite *Overwrite `protobuf:"bytes,9,opt,name=overwrite,proto3,oneof"`
-}
-
-type ModifyRequest_MergePatch struct {
-	MergePatch []byte `protobuf:"bytes,14,opt,name=merge_patch,json=mergePatch,proto3,oneof"`
-}
-
-type ModifyRequest_JsonPatch struct {
-	JsonPatch []byte `protobuf:"bytes,15,opt,name=json_patch,json=jsonPatch,proto3,oneof"`
-}
-
-func (*ModifyRequest_Replace) isModifyRequest_Change() {}
-
-func (*ModifyRequest_Take) isModifyRequest_Change() {}
-
-func (*ModifyRequest_Renew) isModifyRequest_Change() {}
-
-func (*ModifyRequest_Add) isModifyRequest_Change() {}
-
-func (*ModifyRequest_AddDecimal) isModifyRequest_Change() {}
-
-func (*ModifyRequest_Append) isModifyRequest_Change() {}
-
-func (*ModifyRequest_Overwrite) isModifyRequest_Change() {}
-
-func (*ModifyRequest_MergePatch) isModifyRequest_Change() {}
-
-func (*ModifyRequest_JsonPatch) isModifyRequest_Change() {}
-
-type Replace struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Value         []byte                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
-	Content       ContentKind            `protobuf:"varint,2,opt,name=content,proto3,enum=trilith.v1.ContentKind" json:"content,omitempty"`
-	Condition     *Condition             `protobuf:"bytes,3,opt,name=condition,proto3" json:"condition,omitempty"`
-	Lifetime      *Lifetime              `protobuf:"bytes,4,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Replace) Reset() {
-	*x = Replace{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[18]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Replace) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Replace) ProtoMessage() {}
-
-func (x *Replace) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[18]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Replace.ProtoReflect.Descriptor instead.
-func (*Replace) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{18}
-}
-
-func (x *Replace) GetValue() []byte {
-	if x != nil {
-		return x.Value
-	}
-	return nil
-}
-
-func (x *Replace) GetContent() ContentKind {
-	if x != nil {
-		return x.Content
-	}
-	return ContentKind_BYTES
-}
-
-func (x *Replace) GetCondition() *Condition {
-	if x != nil {
-		return x.Condition
-	}
-	return nil
-}
-
-func (x *Replace) GetLifetime() *Lifetime {
-	if x != nil {
-		return x.Lifetime
-	}
-	return nil
-}
-
-type Renew struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lifetime      *Lifetime              `protobuf:"bytes,1,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
-	Only          Renew_Only             `protobuf:"varint,2,opt,name=only,proto3,enum=trilith.v1.Renew_Only" json:"only,omitempty"`
-	KeepVersion   bool                   `protobuf:"varint,3,opt,name=keep_version,json=keepVersion,proto3" json:"keep_version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Renew) Reset() {
-	*x = Renew{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[19]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Renew) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Renew) ProtoMessage() {}
-
-func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[19]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Renew.ProtoReflect.Descriptor instead.
-func (*Renew) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{19}
-}
-
-func (x *Renew) GetLifetime() *Lifetime {
-	if x != nil {
-		return x.Lifetime
-	}
-	return nil
-}
-
-func (x *Renew) GetOnly() Renew_Only {
-	if x != nil {
-		return x.Only
-	}
-	return Renew_ALWAYS
-}
-
-func (x *Renew) GetKeepVersion() bool {
-	if x != nil {
-		return x.KeepVersion
-	}
-	return false
-}
-
-type Overwrite struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Offset        uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Overwrite) Reset() {
-	*x = Overwrite{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[20]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Overwrite) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Overwrite) ProtoMessage() {}
-
-func (x *Overwrite) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[20]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Overwrite.ProtoReflect.Descriptor instead.
-func (*Overwrite) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{20}
-}
-
-func (x *Overwrite) GetOffset() uint64 {
-	if x != nil {
-		return x.Offset
-	}
-	return 0
-}
-
-func (x *Overwrite) GetValue() []byte {
-	if x != nil {
-		return x.Value
-	}
-	return nil
-}
-
-type ModifyResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Applied       bool                   `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Before        *Item                  `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`
-	Number        int64                  `protobuf:"zigzag64,4,opt,name=number,proto3" json:"number,omitempty"`
-	Decimal       string                 `protobuf:"bytes,5,opt,name=decimal,proto3" json:"decimal,omitempty"`
-	Size          uint64                 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ModifyResponse) Reset() {
-	*x = ModifyResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[21]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ModifyResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ModifyResponse) ProtoMessage() {}
-
-func (x *ModifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[21]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ModifyResponse.ProtoReflect.Descriptor instead.
-func (*ModifyResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{21}
-}
-
-func (x *ModifyResponse) GetApplied() bool {
-	if x != nil {
-		return x.Applied
-	}
-	return false
-}
-
-func (x *ModifyResponse) GetVersion() uint64 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
-func (x *ModifyResponse) GetBefore() *Item {
-	if x != nil {
-		return x.Before
-	}
-	return nil
-}
-
-func (x *ModifyResponse) GetNumber() int64 {
-	if x != nil {
-		return x.Number
-	}
-	return 0
-}
-
-func (x *ModifyResponse) GetDecimal() string {
-	if x != nil {
-		return x.Decimal
-	}
-	return ""
-}
-
-func (x *ModifyResponse) GetSize() uint64 {
-	if x != nil {
-		return x.Size
-	}
-	return 0
-}
-
 type CopyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	From          []byte                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	To            []byte                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	Source        []byte                 `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	Destination   []byte                 `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`
 	Replace       bool                   `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`
 	RemoveSource  bool                   `protobuf:"varint,5,opt,name=remove_source,json=removeSource,proto3" json:"remove_source,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,6,opt,name=retry,proto3" json:"retry,omitempty"`
+	RequestId     string                 `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Sequence      *Sequence              `protobuf:"bytes,7,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CopyRequest) Reset() {
 	*x = CopyRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[22]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2698,7 +3534,7 @@ func (x *CopyRequest) String() string {
 func (*CopyRequest) ProtoMessage() {}
 
 func (x *CopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[22]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2711,7 +3547,7 @@ func (x *CopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRequest.ProtoReflect.Descriptor instead.
 func (*CopyRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{22}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CopyRequest) GetTable() string {
@@ -2721,16 +3557,16 @@ func (x *CopyRequest) GetTable() string {
 	return ""
 }
 
-func (x *CopyRequest) GetFrom() []byte {
+func (x *CopyRequest) GetSource() []byte {
 	if x != nil {
-		return x.From
+		return x.Source
 	}
 	return nil
 }
 
-func (x *CopyRequest) GetTo() []byte {
+func (x *CopyRequest) GetDestination() []byte {
 	if x != nil {
-		return x.To
+		return x.Destination
 	}
 	return nil
 }
@@ -2749,25 +3585,30 @@ func (x *CopyRequest) GetRemoveSource() bool {
 	return false
 }
 
-func (x *CopyRequest) GetRetry() *Retry {
+func (x *CopyRequest) GetRequestId() string {
 	if x != nil {
-		return x.Retry
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *CopyRequest) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
 	}
 	return nil
 }
 
 type CopyResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Applied       bool                   `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
-	SourceAbsent  bool                   `protobuf:"varint,2,opt,name=source_absent,json=sourceAbsent,proto3" json:"source_absent,omitempty"`
-	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CopyResponse) Reset() {
 	*x = CopyResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[23]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +3620,7 @@ func (x *CopyResponse) String() string {
 func (*CopyResponse) ProtoMessage() {}
 
 func (x *CopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[23]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,21 +3633,7 @@ func (x *CopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResponse.ProtoReflect.Descriptor instead.
 func (*CopyResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{23}
-}
-
-func (x *CopyResponse) GetApplied() bool {
-	if x != nil {
-		return x.Applied
-	}
-	return false
-}
-
-func (x *CopyResponse) GetSourceAbsent() bool {
-	if x != nil {
-		return x.SourceAbsent
-	}
-	return false
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CopyResponse) GetVersion() uint64 {
@@ -2816,130 +3643,19 @@ func (x *CopyResponse) GetVersion() uint64 {
 	return 0
 }
 
-type ClearRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	FirstBucket   uint32                 `protobuf:"varint,2,opt,name=first_bucket,json=firstBucket,proto3" json:"first_bucket,omitempty"`
-	LastBucket    uint32                 `protobuf:"varint,3,opt,name=last_bucket,json=lastBucket,proto3" json:"last_bucket,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,4,opt,name=retry,proto3" json:"retry,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ClearRequest) Reset() {
-	*x = ClearRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[24]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ClearRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ClearRequest) ProtoMessage() {}
-
-func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[24]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
-func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{24}
-}
-
-func (x *ClearRequest) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *ClearRequest) GetFirstBucket() uint32 {
-	if x != nil {
-		return x.FirstBucket
-	}
-	return 0
-}
-
-func (x *ClearRequest) GetLastBucket() uint32 {
-	if x != nil {
-		return x.LastBucket
-	}
-	return 0
-}
-
-func (x *ClearRequest) GetRetry() *Retry {
-	if x != nil {
-		return x.Retry
-	}
-	return nil
-}
-
-type ClearResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LastBucket    uint32                 `protobuf:"varint,1,opt,name=last_bucket,json=lastBucket,proto3" json:"last_bucket,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ClearResponse) Reset() {
-	*x = ClearResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[25]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ClearResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ClearResponse) ProtoMessage() {}
-
-func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[25]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
-func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{25}
-}
-
-func (x *ClearResponse) GetLastBucket() uint32 {
-	if x != nil {
-		return x.LastBucket
-	}
-	return 0
-}
-
 type CommandRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
 	Arguments     [][]byte               `protobuf:"bytes,2,rep,name=arguments,proto3" json:"arguments,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,3,opt,name=retry,proto3" json:"retry,omitempty"`
+	RequestId     string                 `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Sequence      *Sequence              `protobuf:"bytes,4,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandRequest) Reset() {
 	*x = CommandRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3667,7 @@ func (x *CommandRequest) String() string {
 func (*CommandRequest) ProtoMessage() {}
 
 func (x *CommandRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3680,7 @@ func (x *CommandRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandRequest.ProtoReflect.Descriptor instead.
 func (*CommandRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CommandRequest) GetTable() string {
@@ -2981,9 +3697,16 @@ func (x *CommandRequest) GetArguments() [][]byte {
 	return nil
 }
 
-func (x *CommandRequest) GetRetry() *Retry {
+func (x *CommandRequest) GetRequestId() string {
 	if x != nil {
-		return x.Retry
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *CommandRequest) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
 	}
 	return nil
 }
@@ -2997,7 +3720,7 @@ type CommandResponse struct {
 
 func (x *CommandResponse) Reset() {
 	*x = CommandResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3009,7 +3732,7 @@ func (x *CommandResponse) String() string {
 func (*CommandResponse) ProtoMessage() {}
 
 func (x *CommandResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3022,7 +3745,7 @@ func (x *CommandResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResponse.ProtoReflect.Descriptor instead.
 func (*CommandResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CommandResponse) GetReply() *Reply {
@@ -3051,7 +3774,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3063,7 +3786,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3076,7 +3799,7 @@ func (x *Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reply.ProtoReflect.Descriptor instead.
 func (*Reply) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Reply) GetKind() isReply_Kind {
@@ -3219,7 +3942,7 @@ type ReplyArray struct {
 
 func (x *ReplyArray) Reset() {
 	*x = ReplyArray{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3954,7 @@ func (x *ReplyArray) String() string {
 func (*ReplyArray) ProtoMessage() {}
 
 func (x *ReplyArray) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3967,7 @@ func (x *ReplyArray) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplyArray.ProtoReflect.Descriptor instead.
 func (*ReplyArray) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReplyArray) GetElements() []*Reply {
@@ -3263,7 +3986,7 @@ type ReplyMap struct {
 
 func (x *ReplyMap) Reset() {
 	*x = ReplyMap{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3998,7 @@ func (x *ReplyMap) String() string {
 func (*ReplyMap) ProtoMessage() {}
 
 func (x *ReplyMap) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +4011,7 @@ func (x *ReplyMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplyMap.ProtoReflect.Descriptor instead.
 func (*ReplyMap) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReplyMap) GetPairs() []*ReplyPair {
@@ -3308,7 +4031,7 @@ type ReplyPair struct {
 
 func (x *ReplyPair) Reset() {
 	*x = ReplyPair{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3320,7 +4043,7 @@ func (x *ReplyPair) String() string {
 func (*ReplyPair) ProtoMessage() {}
 
 func (x *ReplyPair) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3333,7 +4056,7 @@ func (x *ReplyPair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplyPair.ProtoReflect.Descriptor instead.
 func (*ReplyPair) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReplyPair) GetKey() *Reply {
@@ -3350,2722 +4073,6 @@ func (x *ReplyPair) GetValue() *Reply {
 	return nil
 }
 
-type ExecuteRequest struct {
-	state                   protoimpl.MessageState `protogen:"open.v1"`
-	Table                   string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Commands                []*CommandLine         `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
-	Atomic                  bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
-	Watched                 []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
-	Resp3                   bool                   `protobuf:"varint,5,opt,name=resp3,proto3" json:"resp3,omitempty"`
-	Retry                   *Retry                 `protobuf:"bytes,6,opt,name=retry,proto3" json:"retry,omitempty"`
-	ReplyBytes              uint64                 `protobuf:"varint,7,opt,name=reply_bytes,json=replyBytes,proto3" json:"reply_bytes,omitempty"`
-	MustAdvance             bool                   `protobuf:"varint,8,opt,name=must_advance,json=mustAdvance,proto3" json:"must_advance,omitempty"`
-	BlockMs                 uint64                 `protobuf:"varint,9,opt,name=block_ms,json=blockMs,proto3" json:"block_ms,omitempty"`
-	BlockedSinceMs          uint64                 `protobuf:"varint,10,opt,name=blocked_since_ms,json=blockedSinceMs,proto3" json:"blocked_since_ms,omitempty"`
-	Environment             *ExecuteEnvironment    `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
-	HasBlocked              bool                   `protobuf:"varint,12,opt,name=has_blocked,json=hasBlocked,proto3" json:"has_blocked,omitempty"`
-	ReportsAccesses         bool                   `protobuf:"varint,13,opt,name=reports_accesses,json=reportsAccesses,proto3" json:"reports_accesses,omitempty"`
-	ReportsReplacedVersions bool                   `protobuf:"varint,14,opt,name=reports_replaced_versions,json=reportsReplacedVersions,proto3" json:"reports_replaced_versions,omitempty"`
-	unknownFields           protoimpl.UnknownFields
-	sizeCache               protoimpl.SizeCache
-}
-
-func (x *ExecuteRequest) Reset() {
-	*x = ExecuteRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ExecuteRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ExecuteRequest) ProtoMessage() {}
-
-func (x *ExecuteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ExecuteRequest.ProtoReflect.Descriptor instead.
-func (*ExecuteRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{32}
-}
-
-func (x *ExecuteRequest) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *ExecuteRequest) GetCommands() []*CommandLine {
-	if x != nil {
-		return x.Commands
-	}
-	return nil
-}
-
-func (x *ExecuteRequest) GetAtomic() bool {
-	if x != nil {
-		return x.Atomic
-	}
-	return false
-}
-
-func (x *ExecuteRequest) GetWatched() []*WatchedKey {
-	if x != nil {
-		return x.Watched
-	}
-	return nil
-}
-
-func (x *ExecuteRequest) GetResp3() bool {
-	if x != nil {
-		return x.Resp3
-	}
-	return false
-}
-
-func (x *ExecuteRequest) GetRetry() *Retry {
-	if x != nil {
-		return x.Retry
-	}
-	return nil
-}
-
-func (x *ExecuteRequest) GetReplyBytes() uint64 {
-	if x != nil {
-		return x.ReplyBytes
-	}
-	return 0
-}
-
-func (x *ExecuteRequest) GetMustAdvance() bool {
-	if x != nil {
-		return x.MustAdvance
-	}
-	return false
-}
-
-func (x *ExecuteRequest) GetBlockMs() uint64 {
-	if x != nil {
-		return x.BlockMs
-	}
-	return 0
-}
-
-func (x *ExecuteRequest) GetBlockedSinceMs() uint64 {
-	if x != nil {
-		return x.BlockedSinceMs
-	}
-	return 0
-}
-
-func (x *ExecuteRequest) GetEnvironment() *ExecuteEnvironment {
-	if x != nil {
-		return x.Environment
-	}
-	return nil
-}
-
-func (x *ExecuteRequest) GetHasBlocked() bool {
-	if x != nil {
-		return x.HasBlocked
-	}
-	return false
-}
-
-func (x *ExecuteRequest) GetReportsAccesses() bool {
-	if x != nil {
-		return x.ReportsAccesses
-	}
-	return false
-}
-
-func (x *ExecuteRequest) GetReportsReplacedVersions() bool {
-	if x != nil {
-		return x.ReportsReplacedVersions
-	}
-	return false
-}
-
-type CommandLine struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Words         [][]byte               `protobuf:"bytes,1,rep,name=words,proto3" json:"words,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CommandLine) Reset() {
-	*x = CommandLine{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CommandLine) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CommandLine) ProtoMessage() {}
-
-func (x *CommandLine) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CommandLine.ProtoReflect.Descriptor instead.
-func (*CommandLine) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{33}
-}
-
-func (x *CommandLine) GetWords() [][]byte {
-	if x != nil {
-		return x.Words
-	}
-	return nil
-}
-
-type WatchedKey struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *WatchedKey) Reset() {
-	*x = WatchedKey{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *WatchedKey) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*WatchedKey) ProtoMessage() {}
-
-func (x *WatchedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use WatchedKey.ProtoReflect.Descriptor instead.
-func (*WatchedKey) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{34}
-}
-
-func (x *WatchedKey) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *WatchedKey) GetVersion() uint64 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
-func (x *WatchedKey) GetRevision() uint64 {
-	if x != nil {
-		return x.Revision
-	}
-	return 0
-}
-
-type ExecuteEnvironment struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Writes        bool                   `protobuf:"varint,2,opt,name=writes,proto3" json:"writes,omitempty"`
-	MayGrow       bool                   `protobuf:"varint,3,opt,name=may_grow,json=mayGrow,proto3" json:"may_grow,omitempty"`
-	AnyKeys       bool                   `protobuf:"varint,4,opt,name=any_keys,json=anyKeys,proto3" json:"any_keys,omitempty"`
-	DefaultTtlMs  uint64                 `protobuf:"varint,5,opt,name=default_ttl_ms,json=defaultTtlMs,proto3" json:"default_ttl_ms,omitempty"`
-	TouchMs       uint64                 `protobuf:"varint,6,opt,name=touch_ms,json=touchMs,proto3" json:"touch_ms,omitempty"`
-	MaxKeyBytes   uint64                 `protobuf:"varint,7,opt,name=max_key_bytes,json=maxKeyBytes,proto3" json:"max_key_bytes,omitempty"`
-	MaxValueBytes uint64                 `protobuf:"varint,8,opt,name=max_value_bytes,json=maxValueBytes,proto3" json:"max_value_bytes,omitempty"`
-	User          string                 `protobuf:"bytes,10,opt,name=user,proto3" json:"user,omitempty"`
-	Readable      [][]byte               `protobuf:"bytes,11,rep,name=readable,proto3" json:"readable,omitempty"`
-	Writable      [][]byte               `protobuf:"bytes,12,rep,name=writable,proto3" json:"writable,omitempty"`
-	Database      *uint64                `protobuf:"varint,13,opt,name=database,proto3,oneof" json:"database,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ExecuteEnvironment) Reset() {
-	*x = ExecuteEnvironment{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ExecuteEnvironment) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ExecuteEnvironment) ProtoMessage() {}
-
-func (x *ExecuteEnvironment) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ExecuteEnvironment.ProtoReflect.Descriptor instead.
-func (*ExecuteEnvironment) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{35}
-}
-
-func (x *ExecuteEnvironment) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *ExecuteEnvironment) GetWrites() bool {
-	if x != nil {
-		return x.Writes
-	}
-	return false
-}
-
-func (x *ExecuteEnvironment) GetMayGrow() bool {
-	if x != nil {
-		return x.MayGrow
-	}
-	return false
-}
-
-func (x *ExecuteEnvironment) GetAnyKeys() bool {
-	if x != nil {
-		return x.AnyKeys
-	}
-	return false
-}
-
-func (x *ExecuteEnvironment) GetDefaultTtlMs() uint64 {
-	if x != nil {
-		return x.DefaultTtlMs
-	}
-	return 0
-}
-
-func (x *ExecuteEnvironment) GetTouchMs() uint64 {
-	if x != nil {
-		return x.TouchMs
-	}
-	return 0
-}
-
-func (x *ExecuteEnvironment) GetMaxKeyBytes() uint64 {
-	if x != nil {
-		return x.MaxKeyBytes
-	}
-	return 0
-}
-
-func (x *ExecuteEnvironment) GetMaxValueBytes() uint64 {
-	if x != nil {
-		return x.MaxValueBytes
-	}
-	return 0
-}
-
-func (x *ExecuteEnvironment) GetUser() string {
-	if x != nil {
-		return x.User
-	}
-	return ""
-}
-
-func (x *ExecuteEnvironment) GetReadable() [][]byte {
-	if x != nil {
-		return x.Readable
-	}
-	return nil
-}
-
-func (x *ExecuteEnvironment) GetWritable() [][]byte {
-	if x != nil {
-		return x.Writable
-	}
-	return nil
-}
-
-func (x *ExecuteEnvironment) GetDatabase() uint64 {
-	if x != nil && x.Database != nil {
-		return *x.Database
-	}
-	return 0
-}
-
-type ExecuteResponse struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Replies        [][]byte               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
-	Aborted        []byte                 `protobuf:"bytes,2,opt,name=aborted,proto3" json:"aborted,omitempty"`
-	Blocked        *CommandLine           `protobuf:"bytes,3,opt,name=blocked,proto3" json:"blocked,omitempty"`
-	Watched        []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
-	LastMessage    *MessagePosition       `protobuf:"bytes,5,opt,name=last_message,json=lastMessage,proto3" json:"last_message,omitempty"`
-	Accesses       []*KeyAccess           `protobuf:"bytes,6,rep,name=accesses,proto3" json:"accesses,omitempty"`
-	Hits           uint32                 `protobuf:"varint,7,opt,name=hits,proto3" json:"hits,omitempty"`
-	Misses         uint32                 `protobuf:"varint,8,opt,name=misses,proto3" json:"misses,omitempty"`
-	SlowestCommand uint32                 `protobuf:"varint,9,opt,name=slowest_command,json=slowestCommand,proto3" json:"slowest_command,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
-func (x *ExecuteResponse) Reset() {
-	*x = ExecuteResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ExecuteResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ExecuteResponse) ProtoMessage() {}
-
-func (x *ExecuteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ExecuteResponse.ProtoReflect.Descriptor instead.
-func (*ExecuteResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{36}
-}
-
-func (x *ExecuteResponse) GetReplies() [][]byte {
-	if x != nil {
-		return x.Replies
-	}
-	return nil
-}
-
-func (x *ExecuteResponse) GetAborted() []byte {
-	if x != nil {
-		return x.Aborted
-	}
-	return nil
-}
-
-func (x *ExecuteResponse) GetBlocked() *CommandLine {
-	if x != nil {
-		return x.Blocked
-	}
-	return nil
-}
-
-func (x *ExecuteResponse) GetWatched() []*WatchedKey {
-	if x != nil {
-		return x.Watched
-	}
-	return nil
-}
-
-func (x *ExecuteResponse) GetLastMessage() *MessagePosition {
-	if x != nil {
-		return x.LastMessage
-	}
-	return nil
-}
-
-func (x *ExecuteResponse) GetAccesses() []*KeyAccess {
-	if x != nil {
-		return x.Accesses
-	}
-	return nil
-}
-
-func (x *ExecuteResponse) GetHits() uint32 {
-	if x != nil {
-		return x.Hits
-	}
-	return 0
-}
-
-func (x *ExecuteResponse) GetMisses() uint32 {
-	if x != nil {
-		return x.Misses
-	}
-	return 0
-}
-
-func (x *ExecuteResponse) GetSlowestCommand() uint32 {
-	if x != nil {
-		return x.SlowestCommand
-	}
-	return 0
-}
-
-type MessagePosition struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Bucket        uint32                 `protobuf:"varint,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MessagePosition) Reset() {
-	*x = MessagePosition{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MessagePosition) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MessagePosition) ProtoMessage() {}
-
-func (x *MessagePosition) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MessagePosition.ProtoReflect.Descriptor instead.
-func (*MessagePosition) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
-}
-
-func (x *MessagePosition) GetBucket() uint32 {
-	if x != nil {
-		return x.Bucket
-	}
-	return 0
-}
-
-func (x *MessagePosition) GetRevision() uint64 {
-	if x != nil {
-		return x.Revision
-	}
-	return 0
-}
-
-type ChannelMessage struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Channel       []byte                 `protobuf:"bytes,1,opt,name=channel,proto3" json:"channel,omitempty"`
-	Payload       []byte                 `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
-	IsShard       bool                   `protobuf:"varint,3,opt,name=is_shard,json=isShard,proto3" json:"is_shard,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ChannelMessage) Reset() {
-	*x = ChannelMessage{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ChannelMessage) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ChannelMessage) ProtoMessage() {}
-
-func (x *ChannelMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ChannelMessage.ProtoReflect.Descriptor instead.
-func (*ChannelMessage) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
-}
-
-func (x *ChannelMessage) GetChannel() []byte {
-	if x != nil {
-		return x.Channel
-	}
-	return nil
-}
-
-func (x *ChannelMessage) GetPayload() []byte {
-	if x != nil {
-		return x.Payload
-	}
-	return nil
-}
-
-func (x *ChannelMessage) GetIsShard() bool {
-	if x != nil {
-		return x.IsShard
-	}
-	return false
-}
-
-type KeyAccess struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	IsWrite       bool                   `protobuf:"varint,3,opt,name=is_write,json=isWrite,proto3" json:"is_write,omitempty"`
-	Version       uint64                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *KeyAccess) Reset() {
-	*x = KeyAccess{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *KeyAccess) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*KeyAccess) ProtoMessage() {}
-
-func (x *KeyAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use KeyAccess.ProtoReflect.Descriptor instead.
-func (*KeyAccess) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
-}
-
-func (x *KeyAccess) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *KeyAccess) GetRevision() uint64 {
-	if x != nil {
-		return x.Revision
-	}
-	return 0
-}
-
-func (x *KeyAccess) GetIsWrite() bool {
-	if x != nil {
-		return x.IsWrite
-	}
-	return false
-}
-
-func (x *KeyAccess) GetVersion() uint64 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
-type Operation struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Operation:
-	//
-	//	*Operation_Get
-	//	*Operation_Put
-	//	*Operation_Delete
-	//	*Operation_Exists
-	//	*Operation_Batch
-	//	*Operation_Txn
-	//	*Operation_Modify
-	//	*Operation_Copy
-	//	*Operation_Clear
-	//	*Operation_Execute
-	Operation     isOperation_Operation `protobuf_oneof:"operation"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Operation) Reset() {
-	*x = Operation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Operation) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Operation) ProtoMessage() {}
-
-func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Operation.ProtoReflect.Descriptor instead.
-func (*Operation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
-}
-
-func (x *Operation) GetOperation() isOperation_Operation {
-	if x != nil {
-		return x.Operation
-	}
-	return nil
-}
-
-func (x *Operation) GetGet() *GetRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Get); ok {
-			return x.Get
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetPut() *PutRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Put); ok {
-			return x.Put
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetDelete() *DeleteRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Delete); ok {
-			return x.Delete
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetExists() *ExistsRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Exists); ok {
-			return x.Exists
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetBatch() *BatchRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Batch); ok {
-			return x.Batch
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetTxn() *TxnRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Txn); ok {
-			return x.Txn
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetModify() *ModifyRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Modify); ok {
-			return x.Modify
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetCopy() *CopyRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Copy); ok {
-			return x.Copy
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetClear() *ClearRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Clear); ok {
-			return x.Clear
-		}
-	}
-	return nil
-}
-
-func (x *Operation) GetExecute() *ExecuteRequest {
-	if x != nil {
-		if x, ok := x.Operation.(*Operation_Execute); ok {
-			return x.Execute
-		}
-	}
-	return nil
-}
-
-type isOperation_Operation interface {
-	isOperation_Operation()
-}
-
-type Operation_Get struct {
-	Get *GetRequest `protobuf:"bytes,1,opt,name=get,proto3,oneof"`
-}
-
-type Operation_Put struct {
-	Put *PutRequest `protobuf:"bytes,2,opt,name=put,proto3,oneof"`
-}
-
-type Operation_Delete struct {
-	Delete *DeleteRequest `protobuf:"bytes,3,opt,name=delete,proto3,oneof"`
-}
-
-type Operation_Exists struct {
-	Exists *ExistsRequest `protobuf:"bytes,4,opt,name=exists,proto3,oneof"`
-}
-
-type Operation_Batch struct {
-	Batch *BatchRequest `protobuf:"bytes,5,opt,name=batch,proto3,oneof"`
-}
-
-type Operation_Txn struct {
-	Txn *TxnRequest `protobuf:"bytes,6,opt,name=txn,proto3,oneof"`
-}
-
-type Operation_Modify struct {
-	Modify *ModifyRequest `protobuf:"bytes,7,opt,name=modify,proto3,oneof"`
-}
-
-type Operation_Copy struct {
-	Copy *CopyRequest `protobuf:"bytes,8,opt,name=copy,proto3,oneof"`
-}
-
-type Operation_Clear struct {
-	Clear *ClearRequest `protobuf:"bytes,9,opt,name=clear,proto3,oneof"`
-}
-
-type Operation_Execute struct {
-	Execute *ExecuteRequest `protobuf:"bytes,10,opt,name=execute,proto3,oneof"`
-}
-
-func (*Operation_Get) isOperation_Operation() {}
-
-func (*Operation_Put) isOperation_Operation() {}
-
-func (*Operation_Delete) isOperation_Operation() {}
-
-func (*Operation_Exists) isOperation_Operation() {}
-
-func (*Operation_Batch) isOperation_Operation() {}
-
-func (*Operation_Txn) isOperation_Operation() {}
-
-func (*Operation_Modify) isOperation_Operation() {}
-
-func (*Operation_Copy) isOperation_Operation() {}
-
-func (*Operation_Clear) isOperation_Operation() {}
-
-func (*Operation_Execute) isOperation_Operation() {}
-
-type Result struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Result:
-	//
-	//	*Result_Get
-	//	*Result_Put
-	//	*Result_Delete
-	//	*Result_Exists
-	//	*Result_Batch
-	//	*Result_Txn
-	//	*Result_Failure
-	//	*Result_Modify
-	//	*Result_Copy
-	//	*Result_Clear
-	//	*Result_Execute
-	Result        isResult_Result `protobuf_oneof:"result"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Result) Reset() {
-	*x = Result{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Result) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Result) ProtoMessage() {}
-
-func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Result.ProtoReflect.Descriptor instead.
-func (*Result) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
-}
-
-func (x *Result) GetResult() isResult_Result {
-	if x != nil {
-		return x.Result
-	}
-	return nil
-}
-
-func (x *Result) GetGet() *GetResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Get); ok {
-			return x.Get
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetPut() *PutResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Put); ok {
-			return x.Put
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetDelete() *DeleteResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Delete); ok {
-			return x.Delete
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetExists() *ExistsResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Exists); ok {
-			return x.Exists
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetBatch() *BatchResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Batch); ok {
-			return x.Batch
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetTxn() *TxnResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Txn); ok {
-			return x.Txn
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetFailure() *Failure {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Failure); ok {
-			return x.Failure
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetModify() *ModifyResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Modify); ok {
-			return x.Modify
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetCopy() *CopyResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Copy); ok {
-			return x.Copy
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetClear() *ClearResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Clear); ok {
-			return x.Clear
-		}
-	}
-	return nil
-}
-
-func (x *Result) GetExecute() *ExecuteResponse {
-	if x != nil {
-		if x, ok := x.Result.(*Result_Execute); ok {
-			return x.Execute
-		}
-	}
-	return nil
-}
-
-type isResult_Result interface {
-	isResult_Result()
-}
-
-type Result_Get struct {
-	Get *GetResponse `protobuf:"bytes,1,opt,name=get,proto3,oneof"`
-}
-
-type Result_Put struct {
-	Put *PutResponse `protobuf:"bytes,2,opt,name=put,proto3,oneof"`
-}
-
-type Result_Delete struct {
-	Delete *DeleteResponse `protobuf:"bytes,3,opt,name=delete,proto3,oneof"`
-}
-
-type Result_Exists struct {
-	Exists *ExistsResponse `protobuf:"bytes,4,opt,name=exists,proto3,oneof"`
-}
-
-type Result_Batch struct {
-	Batch *BatchResponse `protobuf:"bytes,5,opt,name=batch,proto3,oneof"`
-}
-
-type Result_Txn struct {
-	Txn *TxnResponse `protobuf:"bytes,6,opt,name=txn,proto3,oneof"`
-}
-
-type Result_Failure struct {
-	Failure *Failure `protobuf:"bytes,7,opt,name=failure,proto3,oneof"`
-}
-
-type Result_Modify struct {
-	Modify *ModifyResponse `protobuf:"bytes,8,opt,name=modify,proto3,oneof"`
-}
-
-type Result_Copy struct {
-	Copy *CopyResponse `protobuf:"bytes,9,opt,name=copy,proto3,oneof"`
-}
-
-type Result_Clear struct {
-	Clear *ClearResponse `protobuf:"bytes,10,opt,name=clear,proto3,oneof"`
-}
-
-type Result_Execute struct {
-	Execute *ExecuteResponse `protobuf:"bytes,11,opt,name=execute,proto3,oneof"`
-}
-
-func (*Result_Get) isResult_Result() {}
-
-func (*Result_Put) isResult_Result() {}
-
-func (*Result_Delete) isResult_Result() {}
-
-func (*Result_Exists) isResult_Result() {}
-
-func (*Result_Batch) isResult_Result() {}
-
-func (*Result_Txn) isResult_Result() {}
-
-func (*Result_Failure) isResult_Result() {}
-
-func (*Result_Modify) isResult_Result() {}
-
-func (*Result_Copy) isResult_Result() {}
-
-func (*Result_Clear) isResult_Result() {}
-
-func (*Result_Execute) isResult_Result() {}
-
-type BatchRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Operations    []*Operation           `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
-	Atomic        bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,4,opt,name=retry,proto3" json:"retry,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BatchRequest) Reset() {
-	*x = BatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BatchRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BatchRequest) ProtoMessage() {}
-
-func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
-func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
-}
-
-func (x *BatchRequest) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *BatchRequest) GetOperations() []*Operation {
-	if x != nil {
-		return x.Operations
-	}
-	return nil
-}
-
-func (x *BatchRequest) GetAtomic() bool {
-	if x != nil {
-		return x.Atomic
-	}
-	return false
-}
-
-func (x *BatchRequest) GetRetry() *Retry {
-	if x != nil {
-		return x.Retry
-	}
-	return nil
-}
-
-type BatchResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	Applied       bool                   `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BatchResponse) Reset() {
-	*x = BatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BatchResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BatchResponse) ProtoMessage() {}
-
-func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
-func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
-}
-
-func (x *BatchResponse) GetResults() []*Result {
-	if x != nil {
-		return x.Results
-	}
-	return nil
-}
-
-func (x *BatchResponse) GetApplied() bool {
-	if x != nil {
-		return x.Applied
-	}
-	return false
-}
-
-type Compare struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// Types that are valid to be assigned to That:
-	//
-	//	*Compare_Absent
-	//	*Compare_Exists
-	//	*Compare_VersionEquals
-	//	*Compare_VersionBelow
-	//	*Compare_ValueEquals
-	//	*Compare_Matches
-	That          isCompare_That `protobuf_oneof:"that"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Compare) Reset() {
-	*x = Compare{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Compare) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Compare) ProtoMessage() {}
-
-func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Compare.ProtoReflect.Descriptor instead.
-func (*Compare) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
-}
-
-func (x *Compare) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *Compare) GetThat() isCompare_That {
-	if x != nil {
-		return x.That
-	}
-	return nil
-}
-
-func (x *Compare) GetAbsent() bool {
-	if x != nil {
-		if x, ok := x.That.(*Compare_Absent); ok {
-			return x.Absent
-		}
-	}
-	return false
-}
-
-func (x *Compare) GetExists() bool {
-	if x != nil {
-		if x, ok := x.That.(*Compare_Exists); ok {
-			return x.Exists
-		}
-	}
-	return false
-}
-
-func (x *Compare) GetVersionEquals() uint64 {
-	if x != nil {
-		if x, ok := x.That.(*Compare_VersionEquals); ok {
-			return x.VersionEquals
-		}
-	}
-	return 0
-}
-
-func (x *Compare) GetVersionBelow() uint64 {
-	if x != nil {
-		if x, ok := x.That.(*Compare_VersionBelow); ok {
-			return x.VersionBelow
-		}
-	}
-	return 0
-}
-
-func (x *Compare) GetValueEquals() []byte {
-	if x != nil {
-		if x, ok := x.That.(*Compare_ValueEquals); ok {
-			return x.ValueEquals
-		}
-	}
-	return nil
-}
-
-func (x *Compare) GetMatches() string {
-	if x != nil {
-		if x, ok := x.That.(*Compare_Matches); ok {
-			return x.Matches
-		}
-	}
-	return ""
-}
-
-type isCompare_That interface {
-	isCompare_That()
-}
-
-type Compare_Absent struct {
-	Absent bool `protobuf:"varint,2,opt,name=absent,proto3,oneof"`
-}
-
-type Compare_Exists struct {
-	Exists bool `protobuf:"varint,3,opt,name=exists,proto3,oneof"`
-}
-
-type Compare_VersionEquals struct {
-	VersionEquals uint64 `protobuf:"varint,4,opt,name=version_equals,json=versionEquals,proto3,oneof"`
-}
-
-type Compare_VersionBelow struct {
-	VersionBelow uint64 `protobuf:"varint,5,opt,name=version_below,json=versionBelow,proto3,oneof"`
-}
-
-type Compare_ValueEquals struct {
-	ValueEquals []byte `protobuf:"bytes,6,opt,name=value_equals,json=valueEquals,proto3,oneof"`
-}
-
-type Compare_Matches struct {
-	Matches string `protobuf:"bytes,7,opt,name=matches,proto3,oneof"`
-}
-
-func (*Compare_Absent) isCompare_That() {}
-
-func (*Compare_Exists) isCompare_That() {}
-
-func (*Compare_VersionEquals) isCompare_That() {}
-
-func (*Compare_VersionBelow) isCompare_That() {}
-
-func (*Compare_ValueEquals) isCompare_That() {}
-
-func (*Compare_Matches) isCompare_That() {}
-
-type TxnRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Compares      []*Compare             `protobuf:"bytes,2,rep,name=compares,proto3" json:"compares,omitempty"`
-	Then          []*Operation           `protobuf:"bytes,3,rep,name=then,proto3" json:"then,omitempty"`
-	Otherwise     []*Operation           `protobuf:"bytes,4,rep,name=otherwise,proto3" json:"otherwise,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,5,opt,name=retry,proto3" json:"retry,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TxnRequest) Reset() {
-	*x = TxnRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TxnRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TxnRequest) ProtoMessage() {}
-
-func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
-func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
-}
-
-func (x *TxnRequest) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *TxnRequest) GetCompares() []*Compare {
-	if x != nil {
-		return x.Compares
-	}
-	return nil
-}
-
-func (x *TxnRequest) GetThen() []*Operation {
-	if x != nil {
-		return x.Then
-	}
-	return nil
-}
-
-func (x *TxnRequest) GetOtherwise() []*Operation {
-	if x != nil {
-		return x.Otherwise
-	}
-	return nil
-}
-
-func (x *TxnRequest) GetRetry() *Retry {
-	if x != nil {
-		return x.Retry
-	}
-	return nil
-}
-
-type TxnResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Succeeded     bool                   `protobuf:"varint,1,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
-	Results       []*Result              `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TxnResponse) Reset() {
-	*x = TxnResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TxnResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TxnResponse) ProtoMessage() {}
-
-func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
-func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
-}
-
-func (x *TxnResponse) GetSucceeded() bool {
-	if x != nil {
-		return x.Succeeded
-	}
-	return false
-}
-
-func (x *TxnResponse) GetResults() []*Result {
-	if x != nil {
-		return x.Results
-	}
-	return nil
-}
-
-type ScanRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Start         []byte                 `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
-	End           []byte                 `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
-	Prefix        []byte                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	Limit         uint64                 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
-	Reverse       bool                   `protobuf:"varint,6,opt,name=reverse,proto3" json:"reverse,omitempty"`
-	KeysOnly      bool                   `protobuf:"varint,7,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
-	Cursor        []byte                 `protobuf:"bytes,8,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Stale         bool                   `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
-	Filter        string                 `protobuf:"bytes,10,opt,name=filter,proto3" json:"filter,omitempty"`
-	Paths         []string               `protobuf:"bytes,11,rep,name=paths,proto3" json:"paths,omitempty"`
-	SnapshotMs    uint64                 `protobuf:"varint,12,opt,name=snapshot_ms,json=snapshotMs,proto3" json:"snapshot_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ScanRequest) Reset() {
-	*x = ScanRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ScanRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ScanRequest) ProtoMessage() {}
-
-func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
-func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
-}
-
-func (x *ScanRequest) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *ScanRequest) GetStart() []byte {
-	if x != nil {
-		return x.Start
-	}
-	return nil
-}
-
-func (x *ScanRequest) GetEnd() []byte {
-	if x != nil {
-		return x.End
-	}
-	return nil
-}
-
-func (x *ScanRequest) GetPrefix() []byte {
-	if x != nil {
-		return x.Prefix
-	}
-	return nil
-}
-
-func (x *ScanRequest) GetLimit() uint64 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-func (x *ScanRequest) GetReverse() bool {
-	if x != nil {
-		return x.Reverse
-	}
-	return false
-}
-
-func (x *ScanRequest) GetKeysOnly() bool {
-	if x != nil {
-		return x.KeysOnly
-	}
-	return false
-}
-
-func (x *ScanRequest) GetCursor() []byte {
-	if x != nil {
-		return x.Cursor
-	}
-	return nil
-}
-
-func (x *ScanRequest) GetStale() bool {
-	if x != nil {
-		return x.Stale
-	}
-	return false
-}
-
-func (x *ScanRequest) GetFilter() string {
-	if x != nil {
-		return x.Filter
-	}
-	return ""
-}
-
-func (x *ScanRequest) GetPaths() []string {
-	if x != nil {
-		return x.Paths
-	}
-	return nil
-}
-
-func (x *ScanRequest) GetSnapshotMs() uint64 {
-	if x != nil {
-		return x.SnapshotMs
-	}
-	return 0
-}
-
-type ScanResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Items         []*Item                `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
-	Cursor        []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ScanResponse) Reset() {
-	*x = ScanResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ScanResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ScanResponse) ProtoMessage() {}
-
-func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
-func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
-}
-
-func (x *ScanResponse) GetItems() []*Item {
-	if x != nil {
-		return x.Items
-	}
-	return nil
-}
-
-func (x *ScanResponse) GetCursor() []byte {
-	if x != nil {
-		return x.Cursor
-	}
-	return nil
-}
-
-type QueryRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Table string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Index string                 `protobuf:"bytes,2,opt,name=index,proto3" json:"index,omitempty"`
-	// Types that are valid to be assigned to Which:
-	//
-	//	*QueryRequest_Equals
-	//	*QueryRequest_In
-	//	*QueryRequest_Prefix
-	//	*QueryRequest_Range
-	//	*QueryRequest_Missing
-	Which         isQueryRequest_Which `protobuf_oneof:"which"`
-	Reverse       bool                 `protobuf:"varint,8,opt,name=reverse,proto3" json:"reverse,omitempty"`
-	Limit         uint64               `protobuf:"varint,9,opt,name=limit,proto3" json:"limit,omitempty"`
-	KeysOnly      bool                 `protobuf:"varint,10,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
-	Count         bool                 `protobuf:"varint,11,opt,name=count,proto3" json:"count,omitempty"`
-	Cursor        []byte               `protobuf:"bytes,12,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Stale         bool                 `protobuf:"varint,13,opt,name=stale,proto3" json:"stale,omitempty"`
-	Explain       bool                 `protobuf:"varint,14,opt,name=explain,proto3" json:"explain,omitempty"`
-	SnapshotMs    uint64               `protobuf:"varint,15,opt,name=snapshot_ms,json=snapshotMs,proto3" json:"snapshot_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *QueryRequest) Reset() {
-	*x = QueryRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *QueryRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*QueryRequest) ProtoMessage() {}
-
-func (x *QueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
-func (*QueryRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
-}
-
-func (x *QueryRequest) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *QueryRequest) GetIndex() string {
-	if x != nil {
-		return x.Index
-	}
-	return ""
-}
-
-func (x *QueryRequest) GetWhich() isQueryRequest_Which {
-	if x != nil {
-		return x.Which
-	}
-	return nil
-}
-
-func (x *QueryRequest) GetEquals() string {
-	if x != nil {
-		if x, ok := x.Which.(*QueryRequest_Equals); ok {
-			return x.Equals
-		}
-	}
-	return ""
-}
-
-func (x *QueryRequest) GetIn() *IndexValues {
-	if x != nil {
-		if x, ok := x.Which.(*QueryRequest_In); ok {
-			return x.In
-		}
-	}
-	return nil
-}
-
-func (x *QueryRequest) GetPrefix() string {
-	if x != nil {
-		if x, ok := x.Which.(*QueryRequest_Prefix); ok {
-			return x.Prefix
-		}
-	}
-	return ""
-}
-
-func (x *QueryRequest) GetRange() *IndexRange {
-	if x != nil {
-		if x, ok := x.Which.(*QueryRequest_Range); ok {
-			return x.Range
-		}
-	}
-	return nil
-}
-
-func (x *QueryRequest) GetMissing() bool {
-	if x != nil {
-		if x, ok := x.Which.(*QueryRequest_Missing); ok {
-			return x.Missing
-		}
-	}
-	return false
-}
-
-func (x *QueryRequest) GetReverse() bool {
-	if x != nil {
-		return x.Reverse
-	}
-	return false
-}
-
-func (x *QueryRequest) GetLimit() uint64 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-func (x *QueryRequest) GetKeysOnly() bool {
-	if x != nil {
-		return x.KeysOnly
-	}
-	return false
-}
-
-func (x *QueryRequest) GetCount() bool {
-	if x != nil {
-		return x.Count
-	}
-	return false
-}
-
-func (x *QueryRequest) GetCursor() []byte {
-	if x != nil {
-		return x.Cursor
-	}
-	return nil
-}
-
-func (x *QueryRequest) GetStale() bool {
-	if x != nil {
-		return x.Stale
-	}
-	return false
-}
-
-func (x *QueryRequest) GetExplain() bool {
-	if x != nil {
-		return x.Explain
-	}
-	return false
-}
-
-func (x *QueryRequest) GetSnapshotMs() uint64 {
-	if x != nil {
-		return x.SnapshotMs
-	}
-	return 0
-}
-
-type isQueryRequest_Which interface {
-	isQueryRequest_Which()
-}
-
-type QueryRequest_Equals struct {
-	Equals string `protobuf:"bytes,3,opt,name=equals,proto3,oneof"`
-}
-
-type QueryRequest_In struct {
-	In *IndexValues `protobuf:"bytes,4,opt,name=in,proto3,oneof"`
-}
-
-type QueryRequest_Prefix struct {
-	Prefix string `protobuf:"bytes,5,opt,name=prefix,proto3,oneof"`
-}
-
-type QueryRequest_Range struct {
-	Range *IndexRange `protobuf:"bytes,6,opt,name=range,proto3,oneof"`
-}
-
-type QueryRequest_Missing struct {
-	Missing bool `protobuf:"varint,7,opt,name=missing,proto3,oneof"`
-}
-
-func (*QueryRequest_Equals) isQueryRequest_Which() {}
-
-func (*QueryRequest_In) isQueryRequest_Which() {}
-
-func (*QueryRequest_Prefix) isQueryRequest_Which() {}
-
-func (*QueryRequest_Range) isQueryRequest_Which() {}
-
-func (*QueryRequest_Missing) isQueryRequest_Which() {}
-
-type IndexValues struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Values        []string               `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IndexValues) Reset() {
-	*x = IndexValues{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IndexValues) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IndexValues) ProtoMessage() {}
-
-func (x *IndexValues) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IndexValues.ProtoReflect.Descriptor instead.
-func (*IndexValues) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
-}
-
-func (x *IndexValues) GetValues() []string {
-	if x != nil {
-		return x.Values
-	}
-	return nil
-}
-
-type IndexRange struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	From          *string                `protobuf:"bytes,1,opt,name=from,proto3,oneof" json:"from,omitempty"`
-	To            *string                `protobuf:"bytes,2,opt,name=to,proto3,oneof" json:"to,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IndexRange) Reset() {
-	*x = IndexRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IndexRange) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IndexRange) ProtoMessage() {}
-
-func (x *IndexRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IndexRange.ProtoReflect.Descriptor instead.
-func (*IndexRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
-}
-
-func (x *IndexRange) GetFrom() string {
-	if x != nil && x.From != nil {
-		return *x.From
-	}
-	return ""
-}
-
-func (x *IndexRange) GetTo() string {
-	if x != nil && x.To != nil {
-		return *x.To
-	}
-	return ""
-}
-
-type QueryResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Items         []*Item                `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
-	Cursor        []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
-	Plan          *QueryPlan             `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *QueryResponse) Reset() {
-	*x = QueryResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *QueryResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*QueryResponse) ProtoMessage() {}
-
-func (x *QueryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
-func (*QueryResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
-}
-
-func (x *QueryResponse) GetItems() []*Item {
-	if x != nil {
-		return x.Items
-	}
-	return nil
-}
-
-func (x *QueryResponse) GetCursor() []byte {
-	if x != nil {
-		return x.Cursor
-	}
-	return nil
-}
-
-func (x *QueryResponse) GetCount() uint64 {
-	if x != nil {
-		return x.Count
-	}
-	return 0
-}
-
-func (x *QueryResponse) GetPlan() *QueryPlan {
-	if x != nil {
-		return x.Plan
-	}
-	return nil
-}
-
-type QueryPlan struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         *IndexSettings         `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
-	Values        []string               `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
-	Partitions    uint32                 `protobuf:"varint,3,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	Requests      uint32                 `protobuf:"varint,4,opt,name=requests,proto3" json:"requests,omitempty"`
-	Entries       uint64                 `protobuf:"varint,5,opt,name=entries,proto3" json:"entries,omitempty"`
-	Items         uint64                 `protobuf:"varint,6,opt,name=items,proto3" json:"items,omitempty"`
-	Returned      uint64                 `protobuf:"varint,7,opt,name=returned,proto3" json:"returned,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *QueryPlan) Reset() {
-	*x = QueryPlan{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *QueryPlan) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*QueryPlan) ProtoMessage() {}
-
-func (x *QueryPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use QueryPlan.ProtoReflect.Descriptor instead.
-func (*QueryPlan) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
-}
-
-func (x *QueryPlan) GetIndex() *IndexSettings {
-	if x != nil {
-		return x.Index
-	}
-	return nil
-}
-
-func (x *QueryPlan) GetValues() []string {
-	if x != nil {
-		return x.Values
-	}
-	return nil
-}
-
-func (x *QueryPlan) GetPartitions() uint32 {
-	if x != nil {
-		return x.Partitions
-	}
-	return 0
-}
-
-func (x *QueryPlan) GetRequests() uint32 {
-	if x != nil {
-		return x.Requests
-	}
-	return 0
-}
-
-func (x *QueryPlan) GetEntries() uint64 {
-	if x != nil {
-		return x.Entries
-	}
-	return 0
-}
-
-func (x *QueryPlan) GetItems() uint64 {
-	if x != nil {
-		return x.Items
-	}
-	return 0
-}
-
-func (x *QueryPlan) GetReturned() uint64 {
-	if x != nil {
-		return x.Returned
-	}
-	return 0
-}
-
-type WatchRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Request:
-	//
-	//	*WatchRequest_Begin
-	//	*WatchRequest_Add
-	//	*WatchRequest_Remove
-	Request       isWatchRequest_Request `protobuf_oneof:"request"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *WatchRequest) Reset() {
-	*x = WatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *WatchRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*WatchRequest) ProtoMessage() {}
-
-func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
-func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
-}
-
-func (x *WatchRequest) GetRequest() isWatchRequest_Request {
-	if x != nil {
-		return x.Request
-	}
-	return nil
-}
-
-func (x *WatchRequest) GetBegin() *BeginWatch {
-	if x != nil {
-		if x, ok := x.Request.(*WatchRequest_Begin); ok {
-			return x.Begin
-		}
-	}
-	return nil
-}
-
-func (x *WatchRequest) GetAdd() *Interest {
-	if x != nil {
-		if x, ok := x.Request.(*WatchRequest_Add); ok {
-			return x.Add
-		}
-	}
-	return nil
-}
-
-func (x *WatchRequest) GetRemove() uint64 {
-	if x != nil {
-		if x, ok := x.Request.(*WatchRequest_Remove); ok {
-			return x.Remove
-		}
-	}
-	return 0
-}
-
-type isWatchRequest_Request interface {
-	isWatchRequest_Request()
-}
-
-type WatchRequest_Begin struct {
-	Begin *BeginWatch `protobuf:"bytes,1,opt,name=begin,proto3,oneof"`
-}
-
-type WatchRequest_Add struct {
-	Add *Interest `protobuf:"bytes,2,opt,name=add,proto3,oneof"`
-}
-
-type WatchRequest_Remove struct {
-	Remove uint64 `protobuf:"varint,3,opt,name=remove,proto3,oneof"`
-}
-
-func (*WatchRequest_Begin) isWatchRequest_Request() {}
-
-func (*WatchRequest_Add) isWatchRequest_Request() {}
-
-func (*WatchRequest_Remove) isWatchRequest_Request() {}
-
-type BeginWatch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	WithItems     bool                   `protobuf:"varint,3,opt,name=with_items,json=withItems,proto3" json:"with_items,omitempty"`
-	Interests     []*Interest            `protobuf:"bytes,4,rep,name=interests,proto3" json:"interests,omitempty"`
-	ProgressMs    uint64                 `protobuf:"varint,5,opt,name=progress_ms,json=progressMs,proto3" json:"progress_ms,omitempty"`
-	MaxEvents     uint32                 `protobuf:"varint,6,opt,name=max_events,json=maxEvents,proto3" json:"max_events,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BeginWatch) Reset() {
-	*x = BeginWatch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BeginWatch) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BeginWatch) ProtoMessage() {}
-
-func (x *BeginWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BeginWatch.ProtoReflect.Descriptor instead.
-func (*BeginWatch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
-}
-
-func (x *BeginWatch) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-func (x *BeginWatch) GetToken() []byte {
-	if x != nil {
-		return x.Token
-	}
-	return nil
-}
-
-func (x *BeginWatch) GetWithItems() bool {
-	if x != nil {
-		return x.WithItems
-	}
-	return false
-}
-
-func (x *BeginWatch) GetInterests() []*Interest {
-	if x != nil {
-		return x.Interests
-	}
-	return nil
-}
-
-func (x *BeginWatch) GetProgressMs() uint64 {
-	if x != nil {
-		return x.ProgressMs
-	}
-	return 0
-}
-
-func (x *BeginWatch) GetMaxEvents() uint32 {
-	if x != nil {
-		return x.MaxEvents
-	}
-	return 0
-}
-
-type Interest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Types that are valid to be assigned to Which:
-	//
-	//	*Interest_Key
-	//	*Interest_Prefix
-	//	*Interest_Range
-	Which         isInterest_Which `protobuf_oneof:"which"`
-	WithoutValues bool             `protobuf:"varint,5,opt,name=without_values,json=withoutValues,proto3" json:"without_values,omitempty"`
-	Before        bool             `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Interest) Reset() {
-	*x = Interest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Interest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Interest) ProtoMessage() {}
-
-func (x *Interest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Interest.ProtoReflect.Descriptor instead.
-func (*Interest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
-}
-
-func (x *Interest) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *Interest) GetWhich() isInterest_Which {
-	if x != nil {
-		return x.Which
-	}
-	return nil
-}
-
-func (x *Interest) GetKey() []byte {
-	if x != nil {
-		if x, ok := x.Which.(*Interest_Key); ok {
-			return x.Key
-		}
-	}
-	return nil
-}
-
-func (x *Interest) GetPrefix() []byte {
-	if x != nil {
-		if x, ok := x.Which.(*Interest_Prefix); ok {
-			return x.Prefix
-		}
-	}
-	return nil
-}
-
-func (x *Interest) GetRange() *KeyRange {
-	if x != nil {
-		if x, ok := x.Which.(*Interest_Range); ok {
-			return x.Range
-		}
-	}
-	return nil
-}
-
-func (x *Interest) GetWithoutValues() bool {
-	if x != nil {
-		return x.WithoutValues
-	}
-	return false
-}
-
-func (x *Interest) GetBefore() bool {
-	if x != nil {
-		return x.Before
-	}
-	return false
-}
-
-type isInterest_Which interface {
-	isInterest_Which()
-}
-
-type Interest_Key struct {
-	Key []byte `protobuf:"bytes,2,opt,name=key,proto3,oneof"`
-}
-
-type Interest_Prefix struct {
-	Prefix []byte `protobuf:"bytes,3,opt,name=prefix,proto3,oneof"`
-}
-
-type Interest_Range struct {
-	Range *KeyRange `protobuf:"bytes,4,opt,name=range,proto3,oneof"`
-}
-
-func (*Interest_Key) isInterest_Which() {}
-
-func (*Interest_Prefix) isInterest_Which() {}
-
-func (*Interest_Range) isInterest_Which() {}
-
-type KeyRange struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Start         []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
-	End           []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *KeyRange) Reset() {
-	*x = KeyRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *KeyRange) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*KeyRange) ProtoMessage() {}
-
-func (x *KeyRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use KeyRange.ProtoReflect.Descriptor instead.
-func (*KeyRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
-}
-
-func (x *KeyRange) GetStart() []byte {
-	if x != nil {
-		return x.Start
-	}
-	return nil
-}
-
-func (x *KeyRange) GetEnd() []byte {
-	if x != nil {
-		return x.End
-	}
-	return nil
-}
-
-type WatchResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Events        []*Event               `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
-	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	Added         []uint64               `protobuf:"varint,3,rep,packed,name=added,proto3" json:"added,omitempty"`
-	ItemsSent     bool                   `protobuf:"varint,4,opt,name=items_sent,json=itemsSent,proto3" json:"items_sent,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *WatchResponse) Reset() {
-	*x = WatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *WatchResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*WatchResponse) ProtoMessage() {}
-
-func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
-func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
-}
-
-func (x *WatchResponse) GetEvents() []*Event {
-	if x != nil {
-		return x.Events
-	}
-	return nil
-}
-
-func (x *WatchResponse) GetToken() []byte {
-	if x != nil {
-		return x.Token
-	}
-	return nil
-}
-
-func (x *WatchResponse) GetAdded() []uint64 {
-	if x != nil {
-		return x.Added
-	}
-	return nil
-}
-
-func (x *WatchResponse) GetItemsSent() bool {
-	if x != nil {
-		return x.ItemsSent
-	}
-	return false
-}
-
-type Event struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          Event_Kind             `protobuf:"varint,1,opt,name=kind,proto3,enum=trilith.v1.Event_Kind" json:"kind,omitempty"`
-	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Item          *Item                  `protobuf:"bytes,3,opt,name=item,proto3" json:"item,omitempty"`
-	Before        *Item                  `protobuf:"bytes,4,opt,name=before,proto3" json:"before,omitempty"`
-	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
-	Partition     uint64                 `protobuf:"varint,6,opt,name=partition,proto3" json:"partition,omitempty"`
-	ClockMs       uint64                 `protobuf:"varint,7,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
-	Interests     []uint64               `protobuf:"varint,8,rep,packed,name=interests,proto3" json:"interests,omitempty"`
-	FirstSlot     uint32                 `protobuf:"varint,9,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
-	LastSlot      uint32                 `protobuf:"varint,10,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	RedisEvents   *string                `protobuf:"bytes,11,opt,name=redis_events,json=redisEvents,proto3,oneof" json:"redis_events,omitempty"`
-	Message       *ChannelMessage        `protobuf:"bytes,12,opt,name=message,proto3" json:"message,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Event) Reset() {
-	*x = Event{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Event) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Event) ProtoMessage() {}
-
-func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Event.ProtoReflect.Descriptor instead.
-func (*Event) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
-}
-
-func (x *Event) GetKind() Event_Kind {
-	if x != nil {
-		return x.Kind
-	}
-	return Event_PUT
-}
-
-func (x *Event) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *Event) GetItem() *Item {
-	if x != nil {
-		return x.Item
-	}
-	return nil
-}
-
-func (x *Event) GetBefore() *Item {
-	if x != nil {
-		return x.Before
-	}
-	return nil
-}
-
-func (x *Event) GetRevision() uint64 {
-	if x != nil {
-		return x.Revision
-	}
-	return 0
-}
-
-func (x *Event) GetPartition() uint64 {
-	if x != nil {
-		return x.Partition
-	}
-	return 0
-}
-
-func (x *Event) GetClockMs() uint64 {
-	if x != nil {
-		return x.ClockMs
-	}
-	return 0
-}
-
-func (x *Event) GetInterests() []uint64 {
-	if x != nil {
-		return x.Interests
-	}
-	return nil
-}
-
-func (x *Event) GetFirstSlot() uint32 {
-	if x != nil {
-		return x.FirstSlot
-	}
-	return 0
-}
-
-func (x *Event) GetLastSlot() uint32 {
-	if x != nil {
-		return x.LastSlot
-	}
-	return 0
-}
-
-func (x *Event) GetRedisEvents() string {
-	if x != nil && x.RedisEvents != nil {
-		return *x.RedisEvents
-	}
-	return ""
-}
-
-func (x *Event) GetMessage() *ChannelMessage {
-	if x != nil {
-		return x.Message
-	}
-	return nil
-}
-
 type StreamRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Operations    []*Operation           `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
@@ -6075,7 +4082,7 @@ type StreamRequest struct {
 
 func (x *StreamRequest) Reset() {
 	*x = StreamRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6087,7 +4094,7 @@ func (x *StreamRequest) String() string {
 func (*StreamRequest) ProtoMessage() {}
 
 func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6100,7 +4107,7 @@ func (x *StreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
 func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StreamRequest) GetOperations() []*Operation {
@@ -6119,7 +4126,7 @@ type StreamResponse struct {
 
 func (x *StreamResponse) Reset() {
 	*x = StreamResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6131,7 +4138,7 @@ func (x *StreamResponse) String() string {
 func (*StreamResponse) ProtoMessage() {}
 
 func (x *StreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6144,7 +4151,7 @@ func (x *StreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamResponse.ProtoReflect.Descriptor instead.
 func (*StreamResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *StreamResponse) GetResults() []*Result {
@@ -6154,30 +4161,32 @@ func (x *StreamResponse) GetResults() []*Result {
 	return nil
 }
 
-type Failure struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Code          int32                  `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
-	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	Detail        *ErrorDetail           `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+type Sequence struct {
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	ClientId             []byte                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	Number               uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	LowestUnacknowledged uint64                 `protobuf:"varint,3,opt,name=lowest_unacknowledged,json=lowestUnacknowledged,proto3" json:"lowest_unacknowledged,omitempty"`
+	Attempt              uint32                 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	AgeMs                uint64                 `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
-func (x *Failure) Reset() {
-	*x = Failure{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+func (x *Sequence) Reset() {
+	*x = Sequence{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Failure) String() string {
+func (x *Sequence) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Failure) ProtoMessage() {}
+func (*Sequence) ProtoMessage() {}
 
-func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+func (x *Sequence) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6188,464 +4197,67 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
-func (*Failure) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
+// Deprecated: Use Sequence.ProtoReflect.Descriptor instead.
+func (*Sequence) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{47}
 }
 
-func (x *Failure) GetCode() int32 {
+func (x *Sequence) GetClientId() []byte {
 	if x != nil {
-		return x.Code
+		return x.ClientId
+	}
+	return nil
+}
+
+func (x *Sequence) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
 	}
 	return 0
 }
 
-func (x *Failure) GetMessage() string {
+func (x *Sequence) GetLowestUnacknowledged() uint64 {
 	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
-func (x *Failure) GetDetail() *ErrorDetail {
-	if x != nil {
-		return x.Detail
-	}
-	return nil
-}
-
-type ErrorDetail struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Reason       Reason                 `protobuf:"varint,14,opt,name=reason,proto3,enum=trilith.v1.Reason" json:"reason,omitempty"`
-	RetryAfterMs uint32                 `protobuf:"varint,15,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
-	// Types that are valid to be assigned to Detail:
-	//
-	//	*ErrorDetail_NotLeader
-	//	*ErrorDetail_WrongEpoch
-	//	*ErrorDetail_OverLimit
-	//	*ErrorDetail_OutcomeUnknown
-	//	*ErrorDetail_UnknownTable
-	//	*ErrorDetail_BadCursor
-	//	*ErrorDetail_AlreadyExists
-	//	*ErrorDetail_WrongCluster
-	//	*ErrorDetail_Compacted
-	//	*ErrorDetail_BadToken
-	//	*ErrorDetail_UniqueViolation
-	//	*ErrorDetail_IndexNotReady
-	//	*ErrorDetail_UnknownIndex
-	//	*ErrorDetail_SnapshotExpired
-	Detail          isErrorDetail_Detail `protobuf_oneof:"detail"`
-	FailedOperation string               `protobuf:"bytes,30,opt,name=failed_operation,json=failedOperation,proto3" json:"failed_operation,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
-}
-
-func (x *ErrorDetail) Reset() {
-	*x = ErrorDetail{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ErrorDetail) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ErrorDetail) ProtoMessage() {}
-
-func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
-func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
-}
-
-func (x *ErrorDetail) GetReason() Reason {
-	if x != nil {
-		return x.Reason
-	}
-	return Reason_REASON_UNSPECIFIED
-}
-
-func (x *ErrorDetail) GetRetryAfterMs() uint32 {
-	if x != nil {
-		return x.RetryAfterMs
+		return x.LowestUnacknowledged
 	}
 	return 0
 }
 
-func (x *ErrorDetail) GetDetail() isErrorDetail_Detail {
+func (x *Sequence) GetAttempt() uint32 {
 	if x != nil {
-		return x.Detail
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetNotLeader() *NotLeader {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_NotLeader); ok {
-			return x.NotLeader
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetWrongEpoch() *WrongEpoch {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_WrongEpoch); ok {
-			return x.WrongEpoch
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetOverLimit() *OverLimit {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_OverLimit); ok {
-			return x.OverLimit
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetOutcomeUnknown() *OutcomeUnknown {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_OutcomeUnknown); ok {
-			return x.OutcomeUnknown
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetUnknownTable() *UnknownTable {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_UnknownTable); ok {
-			return x.UnknownTable
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetBadCursor() *BadCursor {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_BadCursor); ok {
-			return x.BadCursor
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetAlreadyExists() *AlreadyExists {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_AlreadyExists); ok {
-			return x.AlreadyExists
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetWrongCluster() *WrongCluster {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_WrongCluster); ok {
-			return x.WrongCluster
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetCompacted() *Compacted {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_Compacted); ok {
-			return x.Compacted
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetBadToken() *BadToken {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_BadToken); ok {
-			return x.BadToken
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetUniqueViolation() *UniqueViolation {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_UniqueViolation); ok {
-			return x.UniqueViolation
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetIndexNotReady() *IndexNotReady {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_IndexNotReady); ok {
-			return x.IndexNotReady
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetUnknownIndex() *UnknownIndex {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_UnknownIndex); ok {
-			return x.UnknownIndex
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetSnapshotExpired() *SnapshotExpired {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_SnapshotExpired); ok {
-			return x.SnapshotExpired
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetFailedOperation() string {
-	if x != nil {
-		return x.FailedOperation
-	}
-	return ""
-}
-
-type isErrorDetail_Detail interface {
-	isErrorDetail_Detail()
-}
-
-type ErrorDetail_NotLeader struct {
-	NotLeader *NotLeader `protobuf:"bytes,1,opt,name=not_leader,json=notLeader,proto3,oneof"`
-}
-
-type ErrorDetail_WrongEpoch struct {
-	WrongEpoch *WrongEpoch `protobuf:"bytes,2,opt,name=wrong_epoch,json=wrongEpoch,proto3,oneof"`
-}
-
-type ErrorDetail_OverLimit struct {
-	OverLimit *OverLimit `protobuf:"bytes,3,opt,name=over_limit,json=overLimit,proto3,oneof"`
-}
-
-type ErrorDetail_OutcomeUnknown struct {
-	OutcomeUnknown *OutcomeUnknown `protobuf:"bytes,5,opt,name=outcome_unknown,json=outcomeUnknown,proto3,oneof"`
-}
-
-type ErrorDetail_UnknownTable struct {
-	UnknownTable *UnknownTable `protobuf:"bytes,7,opt,name=unknown_table,json=unknownTable,proto3,oneof"`
-}
-
-type ErrorDetail_BadCursor struct {
-	BadCursor *BadCursor `protobuf:"bytes,8,opt,name=bad_cursor,json=badCursor,proto3,oneof"`
-}
-
-type ErrorDetail_AlreadyExists struct {
-	AlreadyExists *AlreadyExists `protobuf:"bytes,9,opt,name=already_exists,json=alreadyExists,proto3,oneof"`
-}
-
-type ErrorDetail_WrongCluster struct {
-	WrongCluster *WrongCluster `protobuf:"bytes,10,opt,name=wrong_cluster,json=wrongCluster,proto3,oneof"`
-}
-
-type ErrorDetail_Compacted struct {
-	Compacted *Compacted `protobuf:"bytes,12,opt,name=compacted,proto3,oneof"`
-}
-
-type ErrorDetail_BadToken struct {
-	BadToken *BadToken `protobuf:"bytes,13,opt,name=bad_token,json=badToken,proto3,oneof"`
-}
-
-type ErrorDetail_UniqueViolation struct {
-	UniqueViolation *UniqueViolation `protobuf:"bytes,20,opt,name=unique_violation,json=uniqueViolation,proto3,oneof"`
-}
-
-type ErrorDetail_IndexNotReady struct {
-	IndexNotReady *IndexNotReady `protobuf:"bytes,21,opt,name=index_not_ready,json=indexNotReady,proto3,oneof"`
-}
-
-type ErrorDetail_UnknownIndex struct {
-	UnknownIndex *UnknownIndex `protobuf:"bytes,22,opt,name=unknown_index,json=unknownIndex,proto3,oneof"`
-}
-
-type ErrorDetail_SnapshotExpired struct {
-	SnapshotExpired *SnapshotExpired `protobuf:"bytes,25,opt,name=snapshot_expired,json=snapshotExpired,proto3,oneof"`
-}
-
-func (*ErrorDetail_NotLeader) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_WrongEpoch) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_OverLimit) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_OutcomeUnknown) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_UnknownTable) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_BadCursor) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_AlreadyExists) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_WrongCluster) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_Compacted) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_BadToken) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_UniqueViolation) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_IndexNotReady) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_UnknownIndex) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_SnapshotExpired) isErrorDetail_Detail() {}
-
-type UniqueViolation struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         string                 `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
-	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UniqueViolation) Reset() {
-	*x = UniqueViolation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UniqueViolation) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UniqueViolation) ProtoMessage() {}
-
-func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UniqueViolation.ProtoReflect.Descriptor instead.
-func (*UniqueViolation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
-}
-
-func (x *UniqueViolation) GetIndex() string {
-	if x != nil {
-		return x.Index
-	}
-	return ""
-}
-
-func (x *UniqueViolation) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-type IndexNotReady struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         string                 `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
-	Percent       uint32                 `protobuf:"varint,2,opt,name=percent,proto3" json:"percent,omitempty"`
-	Failed        string                 `protobuf:"bytes,3,opt,name=failed,proto3" json:"failed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IndexNotReady) Reset() {
-	*x = IndexNotReady{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IndexNotReady) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IndexNotReady) ProtoMessage() {}
-
-func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IndexNotReady.ProtoReflect.Descriptor instead.
-func (*IndexNotReady) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
-}
-
-func (x *IndexNotReady) GetIndex() string {
-	if x != nil {
-		return x.Index
-	}
-	return ""
-}
-
-func (x *IndexNotReady) GetPercent() uint32 {
-	if x != nil {
-		return x.Percent
+		return x.Attempt
 	}
 	return 0
 }
 
-func (x *IndexNotReady) GetFailed() string {
+func (x *Sequence) GetAgeMs() uint64 {
 	if x != nil {
-		return x.Failed
+		return x.AgeMs
 	}
-	return ""
+	return 0
 }
 
-type UnknownIndex struct {
+type Lifetime_Unchanged struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         string                 `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *UnknownIndex) Reset() {
-	*x = UnknownIndex{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+func (x *Lifetime_Unchanged) Reset() {
+	*x = Lifetime_Unchanged{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *UnknownIndex) String() string {
+func (x *Lifetime_Unchanged) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*UnknownIndex) ProtoMessage() {}
+func (*Lifetime_Unchanged) ProtoMessage() {}
 
-func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+func (x *Lifetime_Unchanged) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6656,40 +4268,32 @@ func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use UnknownIndex.ProtoReflect.Descriptor instead.
-func (*UnknownIndex) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
+// Deprecated: Use Lifetime_Unchanged.ProtoReflect.Descriptor instead.
+func (*Lifetime_Unchanged) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{11, 0}
 }
 
-func (x *UnknownIndex) GetIndex() string {
-	if x != nil {
-		return x.Index
-	}
-	return ""
-}
-
-type SnapshotExpired struct {
+type Lifetime_NoExpiry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	CoveredUpTo   *uint32                `protobuf:"varint,1,opt,name=covered_up_to,json=coveredUpTo,proto3,oneof" json:"covered_up_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *SnapshotExpired) Reset() {
-	*x = SnapshotExpired{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+func (x *Lifetime_NoExpiry) Reset() {
+	*x = Lifetime_NoExpiry{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *SnapshotExpired) String() string {
+func (x *Lifetime_NoExpiry) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*SnapshotExpired) ProtoMessage() {}
+func (*Lifetime_NoExpiry) ProtoMessage() {}
 
-func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+func (x *Lifetime_NoExpiry) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6700,40 +4304,32 @@ func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use SnapshotExpired.ProtoReflect.Descriptor instead.
-func (*SnapshotExpired) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
+// Deprecated: Use Lifetime_NoExpiry.ProtoReflect.Descriptor instead.
+func (*Lifetime_NoExpiry) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{11, 1}
 }
 
-func (x *SnapshotExpired) GetCoveredUpTo() uint32 {
-	if x != nil && x.CoveredUpTo != nil {
-		return *x.CoveredUpTo
-	}
-	return 0
-}
-
-type BadToken struct {
+type QueryRequest_Missing struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Why           string                 `protobuf:"bytes,1,opt,name=why,proto3" json:"why,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *BadToken) Reset() {
-	*x = BadToken{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+func (x *QueryRequest_Missing) Reset() {
+	*x = QueryRequest_Missing{}
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *BadToken) String() string {
+func (x *QueryRequest_Missing) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*BadToken) ProtoMessage() {}
+func (*QueryRequest_Missing) ProtoMessage() {}
 
-func (x *BadToken) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+func (x *QueryRequest_Missing) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_client_wire_kv_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6744,707 +4340,16 @@ func (x *BadToken) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use BadToken.ProtoReflect.Descriptor instead.
-func (*BadToken) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
+// Deprecated: Use QueryRequest_Missing.ProtoReflect.Descriptor instead.
+func (*QueryRequest_Missing) Descriptor() ([]byte, []int) {
+	return file_trilith_client_wire_kv_proto_rawDescGZIP(), []int{30, 0}
 }
 
-func (x *BadToken) GetWhy() string {
-	if x != nil {
-		return x.Why
-	}
-	return ""
-}
-
-type Compacted struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	Requested     uint64                 `protobuf:"varint,2,opt,name=requested,proto3" json:"requested,omitempty"`
-	Oldest        uint64                 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Compacted) Reset() {
-	*x = Compacted{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Compacted) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Compacted) ProtoMessage() {}
-
-func (x *Compacted) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Compacted.ProtoReflect.Descriptor instead.
-func (*Compacted) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
-}
-
-func (x *Compacted) GetPartition() uint64 {
-	if x != nil {
-		return x.Partition
-	}
-	return 0
-}
-
-func (x *Compacted) GetRequested() uint64 {
-	if x != nil {
-		return x.Requested
-	}
-	return 0
-}
-
-func (x *Compacted) GetOldest() uint64 {
-	if x != nil {
-		return x.Oldest
-	}
-	return 0
-}
-
-type NotLeader struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	LeaderNode    []byte                 `protobuf:"bytes,2,opt,name=leader_node,json=leaderNode,proto3" json:"leader_node,omitempty"`
-	LeaderAddress string                 `protobuf:"bytes,3,opt,name=leader_address,json=leaderAddress,proto3" json:"leader_address,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *NotLeader) Reset() {
-	*x = NotLeader{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *NotLeader) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*NotLeader) ProtoMessage() {}
-
-func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
-func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
-}
-
-func (x *NotLeader) GetPartition() uint64 {
-	if x != nil {
-		return x.Partition
-	}
-	return 0
-}
-
-func (x *NotLeader) GetLeaderNode() []byte {
-	if x != nil {
-		return x.LeaderNode
-	}
-	return nil
-}
-
-func (x *NotLeader) GetLeaderAddress() string {
-	if x != nil {
-		return x.LeaderAddress
-	}
-	return ""
-}
-
-type WrongEpoch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partitions    []*PartitionEntry      `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	MapRevision   uint64                 `protobuf:"varint,2,opt,name=map_revision,json=mapRevision,proto3" json:"map_revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *WrongEpoch) Reset() {
-	*x = WrongEpoch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *WrongEpoch) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*WrongEpoch) ProtoMessage() {}
-
-func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use WrongEpoch.ProtoReflect.Descriptor instead.
-func (*WrongEpoch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
-}
-
-func (x *WrongEpoch) GetPartitions() []*PartitionEntry {
-	if x != nil {
-		return x.Partitions
-	}
-	return nil
-}
-
-func (x *WrongEpoch) GetMapRevision() uint64 {
-	if x != nil {
-		return x.MapRevision
-	}
-	return 0
-}
-
-type OverLimit struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	What          Limit                  `protobuf:"varint,1,opt,name=what,proto3,enum=trilith.v1.Limit" json:"what,omitempty"`
-	Limit         uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	Actual        uint64                 `protobuf:"varint,3,opt,name=actual,proto3" json:"actual,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *OverLimit) Reset() {
-	*x = OverLimit{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *OverLimit) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*OverLimit) ProtoMessage() {}
-
-func (x *OverLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use OverLimit.ProtoReflect.Descriptor instead.
-func (*OverLimit) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
-}
-
-func (x *OverLimit) GetWhat() Limit {
-	if x != nil {
-		return x.What
-	}
-	return Limit_LIMIT_UNSPECIFIED
-}
-
-func (x *OverLimit) GetLimit() uint64 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-func (x *OverLimit) GetActual() uint64 {
-	if x != nil {
-		return x.Actual
-	}
-	return 0
-}
-
-type OutcomeUnknown struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Why           string                 `protobuf:"bytes,1,opt,name=why,proto3" json:"why,omitempty"`
-	IsFinal       bool                   `protobuf:"varint,2,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *OutcomeUnknown) Reset() {
-	*x = OutcomeUnknown{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *OutcomeUnknown) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*OutcomeUnknown) ProtoMessage() {}
-
-func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
-func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
-}
-
-func (x *OutcomeUnknown) GetWhy() string {
-	if x != nil {
-		return x.Why
-	}
-	return ""
-}
-
-func (x *OutcomeUnknown) GetIsFinal() bool {
-	if x != nil {
-		return x.IsFinal
-	}
-	return false
-}
-
-type UnknownTable struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UnknownTable) Reset() {
-	*x = UnknownTable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UnknownTable) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UnknownTable) ProtoMessage() {}
-
-func (x *UnknownTable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UnknownTable.ProtoReflect.Descriptor instead.
-func (*UnknownTable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
-}
-
-func (x *UnknownTable) GetTable() string {
-	if x != nil {
-		return x.Table
-	}
-	return ""
-}
-
-type BadCursor struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Why           string                 `protobuf:"bytes,1,opt,name=why,proto3" json:"why,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BadCursor) Reset() {
-	*x = BadCursor{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BadCursor) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BadCursor) ProtoMessage() {}
-
-func (x *BadCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BadCursor.ProtoReflect.Descriptor instead.
-func (*BadCursor) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
-}
-
-func (x *BadCursor) GetWhy() string {
-	if x != nil {
-		return x.Why
-	}
-	return ""
-}
-
-type AlreadyExists struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	What          string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AlreadyExists) Reset() {
-	*x = AlreadyExists{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[76]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AlreadyExists) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AlreadyExists) ProtoMessage() {}
-
-func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[76]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AlreadyExists.ProtoReflect.Descriptor instead.
-func (*AlreadyExists) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{76}
-}
-
-func (x *AlreadyExists) GetWhat() string {
-	if x != nil {
-		return x.What
-	}
-	return ""
-}
-
-type WrongCluster struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Expected      []byte                 `protobuf:"bytes,1,opt,name=expected,proto3" json:"expected,omitempty"`
-	Actual        []byte                 `protobuf:"bytes,2,opt,name=actual,proto3" json:"actual,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *WrongCluster) Reset() {
-	*x = WrongCluster{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[77]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *WrongCluster) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*WrongCluster) ProtoMessage() {}
-
-func (x *WrongCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[77]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use WrongCluster.ProtoReflect.Descriptor instead.
-func (*WrongCluster) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{77}
-}
-
-func (x *WrongCluster) GetExpected() []byte {
-	if x != nil {
-		return x.Expected
-	}
-	return nil
-}
-
-func (x *WrongCluster) GetActual() []byte {
-	if x != nil {
-		return x.Actual
-	}
-	return nil
-}
-
-type ReplicaEntry struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Replica       uint64                 `protobuf:"varint,1,opt,name=replica,proto3" json:"replica,omitempty"`
-	Node          []byte                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Role          ReplicaRole            `protobuf:"varint,3,opt,name=role,proto3,enum=trilith.v1.ReplicaRole" json:"role,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReplicaEntry) Reset() {
-	*x = ReplicaEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[78]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReplicaEntry) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReplicaEntry) ProtoMessage() {}
-
-func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[78]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReplicaEntry.ProtoReflect.Descriptor instead.
-func (*ReplicaEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{78}
-}
-
-func (x *ReplicaEntry) GetReplica() uint64 {
-	if x != nil {
-		return x.Replica
-	}
-	return 0
-}
-
-func (x *ReplicaEntry) GetNode() []byte {
-	if x != nil {
-		return x.Node
-	}
-	return nil
-}
-
-func (x *ReplicaEntry) GetRole() ReplicaRole {
-	if x != nil {
-		return x.Role
-	}
-	return ReplicaRole_VOTER
-}
-
-type PartitionEntry struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	Table         uint32                 `protobuf:"varint,2,opt,name=table,proto3" json:"table,omitempty"`
-	FirstBucket   uint32                 `protobuf:"varint,3,opt,name=first_bucket,json=firstBucket,proto3" json:"first_bucket,omitempty"`
-	LastBucket    uint32                 `protobuf:"varint,4,opt,name=last_bucket,json=lastBucket,proto3" json:"last_bucket,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Replicas      []*ReplicaEntry        `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	Leader        []byte                 `protobuf:"bytes,7,opt,name=leader,proto3" json:"leader,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PartitionEntry) Reset() {
-	*x = PartitionEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[79]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PartitionEntry) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PartitionEntry) ProtoMessage() {}
-
-func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[79]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PartitionEntry.ProtoReflect.Descriptor instead.
-func (*PartitionEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{79}
-}
-
-func (x *PartitionEntry) GetPartition() uint64 {
-	if x != nil {
-		return x.Partition
-	}
-	return 0
-}
-
-func (x *PartitionEntry) GetTable() uint32 {
-	if x != nil {
-		return x.Table
-	}
-	return 0
-}
-
-func (x *PartitionEntry) GetFirstBucket() uint32 {
-	if x != nil {
-		return x.FirstBucket
-	}
-	return 0
-}
-
-func (x *PartitionEntry) GetLastBucket() uint32 {
-	if x != nil {
-		return x.LastBucket
-	}
-	return 0
-}
-
-func (x *PartitionEntry) GetEpoch() uint64 {
-	if x != nil {
-		return x.Epoch
-	}
-	return 0
-}
-
-func (x *PartitionEntry) GetReplicas() []*ReplicaEntry {
-	if x != nil {
-		return x.Replicas
-	}
-	return nil
-}
-
-func (x *PartitionEntry) GetLeader() []byte {
-	if x != nil {
-		return x.Leader
-	}
-	return nil
-}
-
-var File_trilith_v1_kv_proto protoreflect.FileDescriptor
+var File_trilith_client_wire_kv_proto protoreflect.FileDescriptor
 
-const file_trilith_v1_kv_proto_rawDesc = "" +
+const file_trilith_client_wire_kv_proto_rawDesc = "" +
 	"\n" +
-	"\x13trilith/v1/kv.proto\x12\n" +
-	"trilith.v1\"\x89\x03\n" +
-	"\rTableSettings\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\x04R\aversion\x125\n" +
-	"\ahistory\x18\x02 \x01(\v2\x1b.trilith.v1.HistorySettingsR\ahistory\x123\n" +
-	"\aindexes\x18\x03 \x03(\v2\x19.trilith.v1.IndexSettingsR\aindexes\x12\x1d\n" +
-	"\n" +
-	"last_index\x18\x14 \x01(\rR\tlastIndex\x121\n" +
-	"\x06values\x18\x04 \x01(\v2\x19.trilith.v1.ValueSettingsR\x06values\x12'\n" +
-	"\x10touch_on_read_ms\x18\x05 \x01(\x04R\rtouchOnReadMs\x12\x1c\n" +
-	"\tunwatched\x18\x06 \x01(\bR\tunwatched\x12!\n" +
-	"\fbackup_after\x18\a \x01(\x04R\vbackupAfter\x12\x1b\n" +
-	"\tmax_bytes\x18\b \x01(\x04R\bmaxBytes\x12\x19\n" +
-	"\bmax_rate\x18\t \x01(\rR\amaxRate\"\xaa\x03\n" +
-	"\fTableOptions\x12)\n" +
-	"\x0edefault_ttl_ms\x18\x01 \x01(\x04H\x00R\fdefaultTtlMs\x88\x01\x01\x125\n" +
-	"\ahistory\x18\x02 \x01(\v2\x1b.trilith.v1.HistorySettingsR\ahistory\x121\n" +
-	"\x06values\x18\x03 \x01(\v2\x19.trilith.v1.ValueSettingsR\x06values\x12,\n" +
-	"\x10touch_on_read_ms\x18\x04 \x01(\x04H\x01R\rtouchOnReadMs\x88\x01\x01\x12 \n" +
-	"\tmax_bytes\x18\x05 \x01(\x04H\x02R\bmaxBytes\x88\x01\x01\x12\x1e\n" +
-	"\bmax_rate\x18\x06 \x01(\rH\x03R\amaxRate\x88\x01\x01\x12A\n" +
-	"\ftransactions\x18\a \x01(\x0e2\x18.trilith.v1.TransactionsH\x04R\ftransactions\x88\x01\x01B\x11\n" +
-	"\x0f_default_ttl_msB\x13\n" +
-	"\x11_touch_on_read_msB\f\n" +
-	"\n" +
-	"_max_bytesB\v\n" +
-	"\t_max_rateB\x0f\n" +
-	"\r_transactions\"\x93\x01\n" +
-	"\rValueSettings\x12D\n" +
-	"\n" +
-	"constraint\x18\x01 \x01(\x0e2$.trilith.v1.ValueSettings.ConstraintR\n" +
-	"constraint\x12\x16\n" +
-	"\x06schema\x18\x02 \x01(\fR\x06schema\"$\n" +
-	"\n" +
-	"Constraint\x12\a\n" +
-	"\x03ANY\x10\x00\x12\r\n" +
-	"\tJSON_ONLY\x10\x01\"\xa2\x01\n" +
-	"\rIndexSettings\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\tR\x04path\x12)\n" +
-	"\x04type\x18\x04 \x01(\x0e2\x15.trilith.v1.IndexTypeR\x04type\x12\x16\n" +
-	"\x06unique\x18\x05 \x01(\bR\x06unique\x12\x16\n" +
-	"\x06sparse\x18\x06 \x01(\bR\x06sparse\"\xda\x01\n" +
-	"\x0fHistorySettings\x124\n" +
-	"\x04keep\x18\x01 \x01(\x0e2 .trilith.v1.HistorySettings.KeepR\x04keep\x12\x17\n" +
-	"\akeep_ms\x18\x02 \x01(\x04R\x06keepMs\x12\x1d\n" +
-	"\n" +
-	"keep_bytes\x18\x03 \x01(\x04R\tkeepBytes\x12\x16\n" +
-	"\x06before\x18\x04 \x01(\bR\x06before\x12\x16\n" +
-	"\x06backup\x18\x05 \x01(\bR\x06backup\")\n" +
-	"\x04Keep\x12\v\n" +
-	"\aDEFAULT\x10\x00\x12\a\n" +
-	"\x03OFF\x10\x01\x12\v\n" +
-	"\aBOUNDED\x10\x02\"\xf1\x01\n" +
-	"\x04Item\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\x121\n" +
-	"\acontent\x18\x04 \x01(\x0e2\x17.trilith.v1.ContentKindR\acontent\x12\x1a\n" +
-	"\x06ttl_ms\x18\x05 \x01(\x04H\x00R\x05ttlMs\x88\x01\x01\x12'\n" +
-	"\rexpires_at_ms\x18\x06 \x01(\x04H\x01R\vexpiresAtMs\x88\x01\x01\x12\x12\n" +
-	"\x04size\x18\a \x01(\x04R\x04sizeB\t\n" +
-	"\a_ttl_msB\x10\n" +
-	"\x0e_expires_at_ms\"\xa0\x01\n" +
+	"\x1ctrilith/client/wire/kv.proto\x12\x13trilith.client.wire\x1a trilith/client/wire/errors.proto\x1a\x1ftrilith/client/wire/table.proto\"\xa0\x01\n" +
 	"\n" +
 	"GetRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
@@ -7452,370 +4357,158 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05stale\x18\x03 \x01(\bR\x05stale\x12#\n" +
 	"\rwithout_value\x18\x04 \x01(\bR\fwithoutValue\x12\x14\n" +
 	"\x05paths\x18\x05 \x03(\tR\x05paths\x12\x19\n" +
-	"\btouch_ms\x18\x06 \x01(\x04R\atouchMs\"3\n" +
-	"\vGetResponse\x12$\n" +
-	"\x04item\x18\x01 \x01(\v2\x10.trilith.v1.ItemR\x04item\"\xa1\x02\n" +
-	"\x05Retry\x12\x16\n" +
-	"\x06client\x18\x01 \x01(\fR\x06client\x12\x1a\n" +
-	"\bsequence\x18\x02 \x01(\x04R\bsequence\x123\n" +
-	"\x15lowest_unacknowledged\x18\x03 \x01(\x04R\x14lowestUnacknowledged\x12\x18\n" +
-	"\aattempt\x18\x04 \x01(\rR\aattempt\x12\x15\n" +
-	"\x06age_ms\x18\x05 \x01(\x04R\x05ageMs\x12\x1f\n" +
-	"\vbatch_index\x18\x06 \x01(\rR\n" +
-	"batchIndex\x12 \n" +
-	"\vfingerprint\x18\a \x01(\aR\vfingerprint\x12\x17\n" +
-	"\aof_node\x18\b \x01(\bR\x06ofNode\x12\"\n" +
-	"\rof_request_id\x18\t \x01(\bR\vofRequestId\"a\n" +
-	"\tCondition\x12\x18\n" +
-	"\x06absent\x18\x01 \x01(\bH\x00R\x06absent\x12\x18\n" +
-	"\x06exists\x18\x02 \x01(\bH\x00R\x06exists\x12\x1a\n" +
-	"\aversion\x18\x03 \x01(\x04H\x00R\aversionB\x04\n" +
-	"\x02is\"\x96\x02\n" +
+	"\btouch_ms\x18\x06 \x01(\x04R\atouchMs\"<\n" +
+	"\vGetResponse\x12-\n" +
+	"\x04item\x18\x01 \x01(\v2\x19.trilith.client.wire.ItemR\x04item\"\xfa\x01\n" +
+	"\x04Item\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12:\n" +
+	"\acontent\x18\x04 \x01(\x0e2 .trilith.client.wire.ContentKindR\acontent\x12\x1a\n" +
+	"\x06ttl_ms\x18\x05 \x01(\x04H\x00R\x05ttlMs\x88\x01\x01\x12'\n" +
+	"\rexpires_at_ms\x18\x06 \x01(\x04H\x01R\vexpiresAtMs\x88\x01\x01\x12\x12\n" +
+	"\x04size\x18\a \x01(\x04R\x04sizeB\t\n" +
+	"\a_ttl_msB\x10\n" +
+	"\x0e_expires_at_ms\"\xd9\x02\n" +
 	"\n" +
 	"PutRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
-	"\x05value\x18\x03 \x01(\fR\x05value\x123\n" +
-	"\tcondition\x18\x04 \x01(\v2\x15.trilith.v1.ConditionR\tcondition\x12\x15\n" +
-	"\x06ttl_ms\x18\x05 \x01(\x04R\x05ttlMs\x121\n" +
-	"\acontent\x18\x06 \x01(\x0e2\x17.trilith.v1.ContentKindR\acontent\x12'\n" +
-	"\x05retry\x18\a \x01(\v2\x11.trilith.v1.RetryR\x05retry\x12\"\n" +
-	"\rexpires_at_ms\x18\b \x01(\x04R\vexpiresAtMs\"A\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12<\n" +
+	"\tcondition\x18\x04 \x01(\v2\x1e.trilith.client.wire.ConditionR\tcondition\x12\x15\n" +
+	"\x06ttl_ms\x18\x05 \x01(\x04R\x05ttlMs\x12\"\n" +
+	"\rexpires_at_ms\x18\x06 \x01(\x04R\vexpiresAtMs\x12:\n" +
+	"\acontent\x18\a \x01(\x0e2 .trilith.client.wire.ContentKindR\acontent\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\b \x01(\tR\trequestId\x129\n" +
+	"\bsequence\x18\t \x01(\v2\x1d.trilith.client.wire.SequenceR\bsequence\"'\n" +
 	"\vPutResponse\x12\x18\n" +
-	"\aapplied\x18\x01 \x01(\bR\aapplied\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\x95\x01\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\"G\n" +
+	"\tCondition\x12\x18\n" +
+	"\x06exists\x18\x01 \x01(\bH\x00R\x06exists\x12\x1a\n" +
+	"\aversion\x18\x02 \x01(\x04H\x00R\aversionB\x04\n" +
+	"\x02is\"\xcf\x01\n" +
 	"\rDeleteRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\x123\n" +
-	"\tcondition\x18\x03 \x01(\v2\x15.trilith.v1.ConditionR\tcondition\x12'\n" +
-	"\x05retry\x18\x04 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"D\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12<\n" +
+	"\tcondition\x18\x03 \x01(\v2\x1e.trilith.client.wire.ConditionR\tcondition\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x129\n" +
+	"\bsequence\x18\x05 \x01(\v2\x1d.trilith.client.wire.SequenceR\bsequence\"*\n" +
 	"\x0eDeleteResponse\x12\x18\n" +
-	"\adeleted\x18\x01 \x01(\bR\adeleted\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"t\n" +
-	"\rExistsRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\x12%\n" +
-	"\x0eawait_deletion\x18\x04 \x01(\bR\rawaitDeletion\"(\n" +
-	"\x0eExistsResponse\x12\x16\n" +
-	"\x06exists\x18\x01 \x01(\bR\x06exists\"\x91\x01\n" +
-	"\bLifetime\x12\x17\n" +
-	"\x06ttl_ms\x18\x01 \x01(\x04H\x00R\x05ttlMs\x12$\n" +
-	"\rexpires_at_ms\x18\x02 \x01(\x04H\x00R\vexpiresAtMs\x12\x1e\n" +
-	"\tunchanged\x18\x03 \x01(\bH\x00R\tunchanged\x12\x1d\n" +
-	"\tno_expiry\x18\x04 \x01(\bH\x00R\bnoExpiryB\a\n" +
-	"\x05lasts\"\xc5\x04\n" +
+	"\adeleted\x18\x01 \x01(\bR\adeleted\"\xf2\x04\n" +
 	"\rModifyRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\x12/\n" +
-	"\areplace\x18\x03 \x01(\v2\x13.trilith.v1.ReplaceH\x00R\areplace\x12\x14\n" +
-	"\x04take\x18\x04 \x01(\bH\x00R\x04take\x12)\n" +
-	"\x05renew\x18\x05 \x01(\v2\x11.trilith.v1.RenewH\x00R\x05renew\x12\x12\n" +
-	"\x03add\x18\x06 \x01(\x12H\x00R\x03add\x12!\n" +
-	"\vadd_decimal\x18\a \x01(\tH\x00R\n" +
-	"addDecimal\x12\x18\n" +
-	"\x06append\x18\b \x01(\fH\x00R\x06append\x125\n" +
-	"\toverwrite\x18\t \x01(\v2\x15.trilith.v1.OverwriteH\x00R\toverwrite\x12!\n" +
-	"\vmerge_patch\x18\x0e \x01(\fH\x00R\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
+	"\x03add\x18\x03 \x01(\x12H\x00R\x03add\x12!\n" +
+	"\vadd_decimal\x18\x04 \x01(\tH\x00R\n" +
+	"addDecimal\x122\n" +
+	"\x05renew\x18\x05 \x01(\v2\x1a.trilith.client.wire.RenewH\x00R\x05renew\x12!\n" +
+	"\vmerge_patch\x18\x06 \x01(\fH\x00R\n" +
 	"mergePatch\x12\x1f\n" +
 	"\n" +
-	"json_patch\x18\x0f \x01(\fH\x00R\tjsonPatch\x12#\n" +
-	"\rreturn_before\x18\n" +
-	" \x01(\bR\freturnBefore\x12\x1b\n" +
-	"\tmax_bytes\x18\v \x01(\x04R\bmaxBytes\x12'\n" +
-	"\x05retry\x18\f \x01(\v2\x11.trilith.v1.RetryR\x05retry\x12$\n" +
-	"\x0edefault_ttl_ms\x18\r \x01(\x04R\fdefaultTtlMs\x123\n" +
-	"\tcondition\x18\x10 \x01(\v2\x15.trilith.v1.ConditionR\tconditionB\b\n" +
-	"\x06change\"\xb9\x01\n" +
-	"\aReplace\x12\x14\n" +
-	"\x05value\x18\x01 \x01(\fR\x05value\x121\n" +
-	"\acontent\x18\x02 \x01(\x0e2\x17.trilith.v1.ContentKindR\acontent\x123\n" +
-	"\tcondition\x18\x03 \x01(\v2\x15.trilith.v1.ConditionR\tcondition\x120\n" +
-	"\blifetime\x18\x04 \x01(\v2\x14.trilith.v1.LifetimeR\blifetime\"\xed\x01\n" +
-	"\x05Renew\x120\n" +
-	"\blifetime\x18\x01 \x01(\v2\x14.trilith.v1.LifetimeR\blifetime\x12*\n" +
-	"\x04only\x18\x02 \x01(\x0e2\x16.trilith.v1.Renew.OnlyR\x04only\x12!\n" +
-	"\fkeep_version\x18\x03 \x01(\bR\vkeepVersion\"c\n" +
-	"\x04Only\x12\n" +
+	"json_patch\x18\a \x01(\fH\x00R\tjsonPatch\x12\x18\n" +
+	"\x06append\x18\b \x01(\fH\x00R\x06append\x12>\n" +
+	"\toverwrite\x18\t \x01(\v2\x1e.trilith.client.wire.OverwriteH\x00R\toverwrite\x128\n" +
+	"\areplace\x18\n" +
+	" \x01(\v2\x1c.trilith.client.wire.ReplaceH\x00R\areplace\x12/\n" +
+	"\x04take\x18\v \x01(\v2\x19.trilith.client.wire.TakeH\x00R\x04take\x12<\n" +
+	"\tcondition\x18\f \x01(\v2\x1e.trilith.client.wire.ConditionR\tcondition\x12#\n" +
+	"\rreturn_before\x18\r \x01(\bR\freturnBefore\x12\x1d\n" +
 	"\n" +
-	"\x06ALWAYS\x10\x00\x12\r\n" +
-	"\tIF_NO_TTL\x10\x01\x12\n" +
+	"request_id\x18\x0e \x01(\tR\trequestId\x129\n" +
+	"\bsequence\x18\x0f \x01(\v2\x1d.trilith.client.wire.SequenceR\bsequenceB\b\n" +
+	"\x06change\"\xa3\x01\n" +
+	"\x0eModifyResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x12R\x06number\x12\x18\n" +
+	"\adecimal\x18\x03 \x01(\tR\adecimal\x12\x12\n" +
+	"\x04size\x18\x04 \x01(\x04R\x04size\x121\n" +
+	"\x06before\x18\x05 \x01(\v2\x19.trilith.client.wire.ItemR\x06before\"\xa3\x02\n" +
+	"\x05Renew\x129\n" +
+	"\blifetime\x18\x01 \x01(\v2\x1d.trilith.client.wire.LifetimeR\blifetime\x123\n" +
+	"\x04only\x18\x02 \x01(\x0e2\x1f.trilith.client.wire.Renew.OnlyR\x04only\x12!\n" +
+	"\fkeep_version\x18\x03 \x01(\bR\vkeepVersion\"\x86\x01\n" +
+	"\x04Only\x12\x14\n" +
+	"\x10ONLY_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eONLY_IF_NO_TTL\x10\x01\x12\x0f\n" +
+	"\vONLY_IF_TTL\x10\x02\x12\x11\n" +
+	"\rONLY_IF_LATER\x10\x03\x12\x13\n" +
+	"\x0fONLY_IF_EARLIER\x10\x04\x12\x1b\n" +
+	"\x17ONLY_IF_TTL_AND_EARLIER\x10\x05\"\xfb\x01\n" +
+	"\bLifetime\x12\x17\n" +
+	"\x06ttl_ms\x18\x01 \x01(\x04H\x00R\x05ttlMs\x12$\n" +
+	"\rexpires_at_ms\x18\x02 \x01(\x04H\x00R\vexpiresAtMs\x12G\n" +
+	"\tunchanged\x18\x03 \x01(\v2'.trilith.client.wire.Lifetime.UnchangedH\x00R\tunchanged\x12E\n" +
+	"\tno_expiry\x18\x04 \x01(\v2&.trilith.client.wire.Lifetime.NoExpiryH\x00R\bnoExpiry\x1a\v\n" +
+	"\tUnchanged\x1a\n" +
 	"\n" +
-	"\x06IF_TTL\x10\x02\x12\f\n" +
-	"\bIF_LATER\x10\x03\x12\x0e\n" +
-	"\n" +
-	"IF_EARLIER\x10\x04\x12\x16\n" +
-	"\x12IF_TTL_AND_EARLIER\x10\x05\"9\n" +
+	"\bNoExpiryB\a\n" +
+	"\x05lasts\"9\n" +
 	"\tOverwrite\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value\"\xb4\x01\n" +
-	"\x0eModifyResponse\x12\x18\n" +
-	"\aapplied\x18\x01 \x01(\bR\aapplied\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\x12(\n" +
-	"\x06before\x18\x03 \x01(\v2\x10.trilith.v1.ItemR\x06before\x12\x16\n" +
-	"\x06number\x18\x04 \x01(\x12R\x06number\x12\x18\n" +
-	"\adecimal\x18\x05 \x01(\tR\adecimal\x12\x12\n" +
-	"\x04size\x18\x06 \x01(\x04R\x04size\"\xaf\x01\n" +
-	"\vCopyRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\fR\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\fR\x02to\x12\x18\n" +
-	"\areplace\x18\x04 \x01(\bR\areplace\x12#\n" +
-	"\rremove_source\x18\x05 \x01(\bR\fremoveSource\x12'\n" +
-	"\x05retry\x18\x06 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"g\n" +
-	"\fCopyResponse\x12\x18\n" +
-	"\aapplied\x18\x01 \x01(\bR\aapplied\x12#\n" +
-	"\rsource_absent\x18\x02 \x01(\bR\fsourceAbsent\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\x91\x01\n" +
-	"\fClearRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12!\n" +
-	"\ffirst_bucket\x18\x02 \x01(\rR\vfirstBucket\x12\x1f\n" +
-	"\vlast_bucket\x18\x03 \x01(\rR\n" +
-	"lastBucket\x12'\n" +
-	"\x05retry\x18\x04 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"0\n" +
-	"\rClearResponse\x12\x1f\n" +
-	"\vlast_bucket\x18\x01 \x01(\rR\n" +
-	"lastBucket\"m\n" +
-	"\x0eCommandRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12\x1c\n" +
-	"\targuments\x18\x02 \x03(\fR\targuments\x12'\n" +
-	"\x05retry\x18\x03 \x01(\v2\x11.trilith.v1.RetryR\x05retry\":\n" +
-	"\x0fCommandResponse\x12'\n" +
-	"\x05reply\x18\x01 \x01(\v2\x11.trilith.v1.ReplyR\x05reply\"\x83\x02\n" +
-	"\x05Reply\x12\x14\n" +
-	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x18\n" +
-	"\x06status\x18\x02 \x01(\tH\x00R\x06status\x12\x1a\n" +
-	"\ainteger\x18\x03 \x01(\x12H\x00R\ainteger\x12\x18\n" +
-	"\x06number\x18\x04 \x01(\x01H\x00R\x06number\x12\x1a\n" +
-	"\aboolean\x18\x05 \x01(\bH\x00R\aboolean\x12.\n" +
-	"\x05array\x18\x06 \x01(\v2\x16.trilith.v1.ReplyArrayH\x00R\x05array\x12(\n" +
-	"\x03map\x18\a \x01(\v2\x14.trilith.v1.ReplyMapH\x00R\x03map\x12\x16\n" +
-	"\x05error\x18\b \x01(\tH\x00R\x05errorB\x06\n" +
-	"\x04kind\";\n" +
-	"\n" +
-	"ReplyArray\x12-\n" +
-	"\belements\x18\x01 \x03(\v2\x11.trilith.v1.ReplyR\belements\"7\n" +
-	"\bReplyMap\x12+\n" +
-	"\x05pairs\x18\x01 \x03(\v2\x15.trilith.v1.ReplyPairR\x05pairs\"Y\n" +
-	"\tReplyPair\x12#\n" +
-	"\x03key\x18\x01 \x01(\v2\x11.trilith.v1.ReplyR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.trilith.v1.ReplyR\x05value\"\xb7\x04\n" +
-	"\x0eExecuteRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x123\n" +
-	"\bcommands\x18\x02 \x03(\v2\x17.trilith.v1.CommandLineR\bcommands\x12\x16\n" +
-	"\x06atomic\x18\x03 \x01(\bR\x06atomic\x120\n" +
-	"\awatched\x18\x04 \x03(\v2\x16.trilith.v1.WatchedKeyR\awatched\x12\x14\n" +
-	"\x05resp3\x18\x05 \x01(\bR\x05resp3\x12'\n" +
-	"\x05retry\x18\x06 \x01(\v2\x11.trilith.v1.RetryR\x05retry\x12\x1f\n" +
-	"\vreply_bytes\x18\a \x01(\x04R\n" +
-	"replyBytes\x12!\n" +
-	"\fmust_advance\x18\b \x01(\bR\vmustAdvance\x12\x19\n" +
-	"\bblock_ms\x18\t \x01(\x04R\ablockMs\x12(\n" +
-	"\x10blocked_since_ms\x18\n" +
-	" \x01(\x04R\x0eblockedSinceMs\x12@\n" +
-	"\venvironment\x18\v \x01(\v2\x1e.trilith.v1.ExecuteEnvironmentR\venvironment\x12\x1f\n" +
-	"\vhas_blocked\x18\f \x01(\bR\n" +
-	"hasBlocked\x12)\n" +
-	"\x10reports_accesses\x18\r \x01(\bR\x0freportsAccesses\x12:\n" +
-	"\x19reports_replaced_versions\x18\x0e \x01(\bR\x17reportsReplacedVersions\"#\n" +
-	"\vCommandLine\x12\x14\n" +
-	"\x05words\x18\x01 \x03(\fR\x05words\"T\n" +
-	"\n" +
-	"WatchedKey\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\xfb\x02\n" +
-	"\x12ExecuteEnvironment\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\x12\x16\n" +
-	"\x06writes\x18\x02 \x01(\bR\x06writes\x12\x19\n" +
-	"\bmay_grow\x18\x03 \x01(\bR\amayGrow\x12\x19\n" +
-	"\bany_keys\x18\x04 \x01(\bR\aanyKeys\x12$\n" +
-	"\x0edefault_ttl_ms\x18\x05 \x01(\x04R\fdefaultTtlMs\x12\x19\n" +
-	"\btouch_ms\x18\x06 \x01(\x04R\atouchMs\x12\"\n" +
-	"\rmax_key_bytes\x18\a \x01(\x04R\vmaxKeyBytes\x12&\n" +
-	"\x0fmax_value_bytes\x18\b \x01(\x04R\rmaxValueBytes\x12\x12\n" +
-	"\x04user\x18\n" +
-	" \x01(\tR\x04user\x12\x1a\n" +
-	"\breadable\x18\v \x03(\fR\breadable\x12\x1a\n" +
-	"\bwritable\x18\f \x03(\fR\bwritable\x12\x1f\n" +
-	"\bdatabase\x18\r \x01(\x04H\x00R\bdatabase\x88\x01\x01B\v\n" +
-	"\t_database\"\xf2\x02\n" +
-	"\x0fExecuteResponse\x12\x18\n" +
-	"\areplies\x18\x01 \x03(\fR\areplies\x12\x18\n" +
-	"\aaborted\x18\x02 \x01(\fR\aaborted\x121\n" +
-	"\ablocked\x18\x03 \x01(\v2\x17.trilith.v1.CommandLineR\ablocked\x120\n" +
-	"\awatched\x18\x04 \x03(\v2\x16.trilith.v1.WatchedKeyR\awatched\x12>\n" +
-	"\flast_message\x18\x05 \x01(\v2\x1b.trilith.v1.MessagePositionR\vlastMessage\x121\n" +
-	"\baccesses\x18\x06 \x03(\v2\x15.trilith.v1.KeyAccessR\baccesses\x12\x12\n" +
-	"\x04hits\x18\a \x01(\rR\x04hits\x12\x16\n" +
-	"\x06misses\x18\b \x01(\rR\x06misses\x12'\n" +
-	"\x0fslowest_command\x18\t \x01(\rR\x0eslowestCommand\"E\n" +
-	"\x0fMessagePosition\x12\x16\n" +
-	"\x06bucket\x18\x01 \x01(\rR\x06bucket\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"_\n" +
-	"\x0eChannelMessage\x12\x18\n" +
-	"\achannel\x18\x01 \x01(\fR\achannel\x12\x18\n" +
-	"\apayload\x18\x02 \x01(\fR\apayload\x12\x19\n" +
-	"\bis_shard\x18\x03 \x01(\bR\aisShard\"n\n" +
-	"\tKeyAccess\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x19\n" +
-	"\bis_write\x18\x03 \x01(\bR\aisWrite\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion\"\x86\x04\n" +
-	"\tOperation\x12*\n" +
-	"\x03get\x18\x01 \x01(\v2\x16.trilith.v1.GetRequestH\x00R\x03get\x12*\n" +
-	"\x03put\x18\x02 \x01(\v2\x16.trilith.v1.PutRequestH\x00R\x03put\x123\n" +
-	"\x06delete\x18\x03 \x01(\v2\x19.trilith.v1.DeleteRequestH\x00R\x06delete\x123\n" +
-	"\x06exists\x18\x04 \x01(\v2\x19.trilith.v1.ExistsRequestH\x00R\x06exists\x120\n" +
-	"\x05batch\x18\x05 \x01(\v2\x18.trilith.v1.BatchRequestH\x00R\x05batch\x12*\n" +
-	"\x03txn\x18\x06 \x01(\v2\x16.trilith.v1.TxnRequestH\x00R\x03txn\x123\n" +
-	"\x06modify\x18\a \x01(\v2\x19.trilith.v1.ModifyRequestH\x00R\x06modify\x12-\n" +
-	"\x04copy\x18\b \x01(\v2\x17.trilith.v1.CopyRequestH\x00R\x04copy\x120\n" +
-	"\x05clear\x18\t \x01(\v2\x18.trilith.v1.ClearRequestH\x00R\x05clear\x126\n" +
-	"\aexecute\x18\n" +
-	" \x01(\v2\x1a.trilith.v1.ExecuteRequestH\x00R\aexecuteB\v\n" +
-	"\toperation\"\xbb\x04\n" +
-	"\x06Result\x12+\n" +
-	"\x03get\x18\x01 \x01(\v2\x17.trilith.v1.GetResponseH\x00R\x03get\x12+\n" +
-	"\x03put\x18\x02 \x01(\v2\x17.trilith.v1.PutResponseH\x00R\x03put\x124\n" +
-	"\x06delete\x18\x03 \x01(\v2\x1a.trilith.v1.DeleteResponseH\x00R\x06delete\x124\n" +
-	"\x06exists\x18\x04 \x01(\v2\x1a.trilith.v1.ExistsResponseH\x00R\x06exists\x121\n" +
-	"\x05batch\x18\x05 \x01(\v2\x19.trilith.v1.BatchResponseH\x00R\x05batch\x12+\n" +
-	"\x03txn\x18\x06 \x01(\v2\x17.trilith.v1.TxnResponseH\x00R\x03txn\x12/\n" +
-	"\afailure\x18\a \x01(\v2\x13.trilith.v1.FailureH\x00R\afailure\x124\n" +
-	"\x06modify\x18\b \x01(\v2\x1a.trilith.v1.ModifyResponseH\x00R\x06modify\x12.\n" +
-	"\x04copy\x18\t \x01(\v2\x18.trilith.v1.CopyResponseH\x00R\x04copy\x121\n" +
-	"\x05clear\x18\n" +
-	" \x01(\v2\x19.trilith.v1.ClearResponseH\x00R\x05clear\x127\n" +
-	"\aexecute\x18\v \x01(\v2\x1b.trilith.v1.ExecuteResponseH\x00R\aexecuteB\b\n" +
-	"\x06result\"\x9c\x01\n" +
-	"\fBatchRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x125\n" +
-	"\n" +
-	"operations\x18\x02 \x03(\v2\x15.trilith.v1.OperationR\n" +
-	"operations\x12\x16\n" +
-	"\x06atomic\x18\x03 \x01(\bR\x06atomic\x12'\n" +
-	"\x05retry\x18\x04 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"W\n" +
-	"\rBatchResponse\x12,\n" +
-	"\aresults\x18\x01 \x03(\v2\x12.trilith.v1.ResultR\aresults\x12\x18\n" +
-	"\aapplied\x18\x02 \x01(\bR\aapplied\"\xe8\x01\n" +
-	"\aCompare\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
-	"\x06absent\x18\x02 \x01(\bH\x00R\x06absent\x12\x18\n" +
-	"\x06exists\x18\x03 \x01(\bH\x00R\x06exists\x12'\n" +
-	"\x0eversion_equals\x18\x04 \x01(\x04H\x00R\rversionEquals\x12%\n" +
-	"\rversion_below\x18\x05 \x01(\x04H\x00R\fversionBelow\x12#\n" +
-	"\fvalue_equals\x18\x06 \x01(\fH\x00R\vvalueEquals\x12\x1a\n" +
-	"\amatches\x18\a \x01(\tH\x00R\amatchesB\x06\n" +
-	"\x04that\"\xdc\x01\n" +
-	"\n" +
-	"TxnRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12/\n" +
-	"\bcompares\x18\x02 \x03(\v2\x13.trilith.v1.CompareR\bcompares\x12)\n" +
-	"\x04then\x18\x03 \x03(\v2\x15.trilith.v1.OperationR\x04then\x123\n" +
-	"\totherwise\x18\x04 \x03(\v2\x15.trilith.v1.OperationR\totherwise\x12'\n" +
-	"\x05retry\x18\x05 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"Y\n" +
-	"\vTxnResponse\x12\x1c\n" +
-	"\tsucceeded\x18\x01 \x01(\bR\tsucceeded\x12,\n" +
-	"\aresults\x18\x02 \x03(\v2\x12.trilith.v1.ResultR\aresults\"\xad\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\x96\x01\n" +
+	"\aReplace\x12\x14\n" +
+	"\x05value\x18\x01 \x01(\fR\x05value\x12:\n" +
+	"\acontent\x18\x02 \x01(\x0e2 .trilith.client.wire.ContentKindR\acontent\x129\n" +
+	"\blifetime\x18\x03 \x01(\v2\x1d.trilith.client.wire.LifetimeR\blifetime\"\x06\n" +
+	"\x04Take\"\xad\x02\n" +
 	"\vScanRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12\x14\n" +
-	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\fR\x03end\x12\x16\n" +
-	"\x06prefix\x18\x04 \x01(\fR\x06prefix\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\x04R\x05limit\x12\x18\n" +
-	"\areverse\x18\x06 \x01(\bR\areverse\x12\x1b\n" +
-	"\tkeys_only\x18\a \x01(\bR\bkeysOnly\x12\x16\n" +
-	"\x06cursor\x18\b \x01(\fR\x06cursor\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x14\n" +
+	"\x05start\x18\x03 \x01(\fR\x05start\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\fR\x03end\x12\x14\n" +
+	"\x05limit\x18\x05 \x01(\x04R\x05limit\x12\x16\n" +
+	"\x06cursor\x18\x06 \x01(\fR\x06cursor\x12\x18\n" +
+	"\areverse\x18\a \x01(\bR\areverse\x12\x1b\n" +
+	"\tkeys_only\x18\b \x01(\bR\bkeysOnly\x12\x14\n" +
 	"\x05stale\x18\t \x01(\bR\x05stale\x12\x16\n" +
 	"\x06filter\x18\n" +
 	" \x01(\tR\x06filter\x12\x14\n" +
 	"\x05paths\x18\v \x03(\tR\x05paths\x12\x1f\n" +
 	"\vsnapshot_ms\x18\f \x01(\x04R\n" +
-	"snapshotMs\"N\n" +
-	"\fScanResponse\x12&\n" +
-	"\x05items\x18\x01 \x03(\v2\x10.trilith.v1.ItemR\x05items\x12\x16\n" +
-	"\x06cursor\x18\x02 \x01(\fR\x06cursor\"\xba\x03\n" +
-	"\fQueryRequest\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\tR\x05index\x12\x18\n" +
-	"\x06equals\x18\x03 \x01(\tH\x00R\x06equals\x12)\n" +
-	"\x02in\x18\x04 \x01(\v2\x17.trilith.v1.IndexValuesH\x00R\x02in\x12\x18\n" +
-	"\x06prefix\x18\x05 \x01(\tH\x00R\x06prefix\x12.\n" +
-	"\x05range\x18\x06 \x01(\v2\x16.trilith.v1.IndexRangeH\x00R\x05range\x12\x1a\n" +
-	"\amissing\x18\a \x01(\bH\x00R\amissing\x12\x18\n" +
-	"\areverse\x18\b \x01(\bR\areverse\x12\x14\n" +
-	"\x05limit\x18\t \x01(\x04R\x05limit\x12\x1b\n" +
-	"\tkeys_only\x18\n" +
-	" \x01(\bR\bkeysOnly\x12\x14\n" +
-	"\x05count\x18\v \x01(\bR\x05count\x12\x16\n" +
-	"\x06cursor\x18\f \x01(\fR\x06cursor\x12\x14\n" +
-	"\x05stale\x18\r \x01(\bR\x05stale\x12\x18\n" +
-	"\aexplain\x18\x0e \x01(\bR\aexplain\x12\x1f\n" +
-	"\vsnapshot_ms\x18\x0f \x01(\x04R\n" +
-	"snapshotMsB\a\n" +
-	"\x05which\"%\n" +
-	"\vIndexValues\x12\x16\n" +
-	"\x06values\x18\x01 \x03(\tR\x06values\"J\n" +
-	"\n" +
-	"IndexRange\x12\x17\n" +
-	"\x04from\x18\x01 \x01(\tH\x00R\x04from\x88\x01\x01\x12\x13\n" +
-	"\x02to\x18\x02 \x01(\tH\x01R\x02to\x88\x01\x01B\a\n" +
-	"\x05_fromB\x05\n" +
-	"\x03_to\"\x90\x01\n" +
-	"\rQueryResponse\x12&\n" +
-	"\x05items\x18\x01 \x03(\v2\x10.trilith.v1.ItemR\x05items\x12\x16\n" +
-	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count\x12)\n" +
-	"\x04plan\x18\x04 \x01(\v2\x15.trilith.v1.QueryPlanR\x04plan\"\xdc\x01\n" +
-	"\tQueryPlan\x12/\n" +
-	"\x05index\x18\x01 \x01(\v2\x19.trilith.v1.IndexSettingsR\x05index\x12\x16\n" +
-	"\x06values\x18\x02 \x03(\tR\x06values\x12\x1e\n" +
-	"\n" +
-	"partitions\x18\x03 \x01(\rR\n" +
-	"partitions\x12\x1a\n" +
-	"\brequests\x18\x04 \x01(\rR\brequests\x12\x18\n" +
-	"\aentries\x18\x05 \x01(\x04R\aentries\x12\x14\n" +
-	"\x05items\x18\x06 \x01(\x04R\x05items\x12\x1a\n" +
-	"\breturned\x18\a \x01(\x04R\breturned\"\x8d\x01\n" +
-	"\fWatchRequest\x12.\n" +
-	"\x05begin\x18\x01 \x01(\v2\x16.trilith.v1.BeginWatchH\x00R\x05begin\x12(\n" +
-	"\x03add\x18\x02 \x01(\v2\x14.trilith.v1.InterestH\x00R\x03add\x12\x18\n" +
+	"snapshotMs\"W\n" +
+	"\fScanResponse\x12/\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.trilith.client.wire.ItemR\x05items\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\fR\x06cursor\"\x9f\x01\n" +
+	"\fWatchRequest\x127\n" +
+	"\x05begin\x18\x01 \x01(\v2\x1f.trilith.client.wire.BeginWatchH\x00R\x05begin\x121\n" +
+	"\x03add\x18\x02 \x01(\v2\x1d.trilith.client.wire.InterestH\x00R\x03add\x12\x18\n" +
 	"\x06remove\x18\x03 \x01(\x04H\x00R\x06removeB\t\n" +
-	"\arequest\"\xcb\x01\n" +
+	"\arequest\"\x8e\x01\n" +
+	"\rWatchResponse\x122\n" +
+	"\x06events\x18\x01 \x03(\v2\x1a.trilith.client.wire.EventR\x06events\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\fR\x05token\x12\x14\n" +
+	"\x05added\x18\x03 \x03(\x04R\x05added\x12\x1d\n" +
+	"\n" +
+	"items_sent\x18\x04 \x01(\bR\titemsSent\"\xd4\x01\n" +
 	"\n" +
 	"BeginWatch\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\fR\x05token\x12\x1d\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12;\n" +
+	"\tinterests\x18\x02 \x03(\v2\x1d.trilith.client.wire.InterestR\tinterests\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\fR\x05token\x12\x1d\n" +
 	"\n" +
-	"with_items\x18\x03 \x01(\bR\twithItems\x122\n" +
-	"\tinterests\x18\x04 \x03(\v2\x14.trilith.v1.InterestR\tinterests\x12\x1f\n" +
+	"with_items\x18\x04 \x01(\bR\twithItems\x12\x1f\n" +
 	"\vprogress_ms\x18\x05 \x01(\x04R\n" +
 	"progressMs\x12\x1d\n" +
 	"\n" +
-	"max_events\x18\x06 \x01(\rR\tmaxEvents\"\xbe\x01\n" +
+	"max_events\x18\x06 \x01(\rR\tmaxEvents\"\xc7\x01\n" +
 	"\bInterest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x03key\x18\x02 \x01(\fH\x00R\x03key\x12\x18\n" +
-	"\x06prefix\x18\x03 \x01(\fH\x00R\x06prefix\x12,\n" +
-	"\x05range\x18\x04 \x01(\v2\x14.trilith.v1.KeyRangeH\x00R\x05range\x12%\n" +
+	"\x06prefix\x18\x03 \x01(\fH\x00R\x06prefix\x125\n" +
+	"\x05range\x18\x04 \x01(\v2\x1d.trilith.client.wire.KeyRangeH\x00R\x05range\x12%\n" +
 	"\x0ewithout_values\x18\x05 \x01(\bR\rwithoutValues\x12\x16\n" +
 	"\x06before\x18\x06 \x01(\bR\x06beforeB\a\n" +
 	"\x05which\"2\n" +
 	"\bKeyRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
-	"\x03end\x18\x02 \x01(\fR\x03end\"\x85\x01\n" +
-	"\rWatchResponse\x12)\n" +
-	"\x06events\x18\x01 \x03(\v2\x11.trilith.v1.EventR\x06events\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\fR\x05token\x12\x14\n" +
-	"\x05added\x18\x03 \x03(\x04R\x05added\x12\x1d\n" +
-	"\n" +
-	"items_sent\x18\x04 \x01(\bR\titemsSent\"\xf1\x03\n" +
-	"\x05Event\x12*\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x16.trilith.v1.Event.KindR\x04kind\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\x12$\n" +
-	"\x04item\x18\x03 \x01(\v2\x10.trilith.v1.ItemR\x04item\x12(\n" +
-	"\x06before\x18\x04 \x01(\v2\x10.trilith.v1.ItemR\x06before\x12\x1a\n" +
+	"\x03end\x18\x02 \x01(\fR\x03end\"\x85\x04\n" +
+	"\x05Event\x123\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1f.trilith.client.wire.Event.KindR\x04kind\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12-\n" +
+	"\x04item\x18\x03 \x01(\v2\x19.trilith.client.wire.ItemR\x04item\x121\n" +
+	"\x06before\x18\x04 \x01(\v2\x19.trilith.client.wire.ItemR\x06before\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tpartition\x18\x06 \x01(\x04R\tpartition\x12\x19\n" +
 	"\bclock_ms\x18\a \x01(\x04R\aclockMs\x12\x1c\n" +
@@ -7824,492 +4517,410 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"first_slot\x18\t \x01(\rR\tfirstSlot\x12\x1b\n" +
 	"\tlast_slot\x18\n" +
 	" \x01(\rR\blastSlot\x12&\n" +
-	"\fredis_events\x18\v \x01(\tH\x00R\vredisEvents\x88\x01\x01\x124\n" +
-	"\amessage\x18\f \x01(\v2\x1a.trilith.v1.ChannelMessageR\amessage\"<\n" +
-	"\x04Kind\x12\a\n" +
-	"\x03PUT\x10\x00\x12\n" +
+	"\fredis_events\x18\v \x01(\tH\x00R\vredisEvents\x88\x01\x01\"k\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
+	"\bKIND_PUT\x10\x01\x12\x0f\n" +
+	"\vKIND_DELETE\x10\x02\x12\x0f\n" +
+	"\vKIND_EXPIRE\x10\x03\x12\x0e\n" +
 	"\n" +
-	"\x06DELETE\x10\x01\x12\n" +
+	"KIND_CLEAR\x10\x04\x12\r\n" +
+	"\tKIND_ITEM\x10\x05B\x0f\n" +
+	"\r_redis_events\"\xce\x02\n" +
 	"\n" +
-	"\x06EXPIRE\x10\x02\x12\t\n" +
-	"\x05CLEAR\x10\x03\x12\b\n" +
-	"\x04ITEM\x10\x04B\x0f\n" +
-	"\r_redis_events\"F\n" +
-	"\rStreamRequest\x125\n" +
+	"TxnRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x128\n" +
+	"\bcompares\x18\x02 \x03(\v2\x1c.trilith.client.wire.CompareR\bcompares\x122\n" +
+	"\x04then\x18\x03 \x03(\v2\x1e.trilith.client.wire.OperationR\x04then\x12<\n" +
+	"\totherwise\x18\x04 \x03(\v2\x1e.trilith.client.wire.OperationR\totherwise\x12$\n" +
+	"\x0emax_read_bytes\x18\x05 \x01(\x04R\fmaxReadBytes\x12\x1d\n" +
 	"\n" +
-	"operations\x18\x01 \x03(\v2\x15.trilith.v1.OperationR\n" +
-	"operations\">\n" +
-	"\x0eStreamResponse\x12,\n" +
-	"\aresults\x18\x01 \x03(\v2\x12.trilith.v1.ResultR\aresults\"h\n" +
-	"\aFailure\x12\x12\n" +
-	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\x12/\n" +
-	"\x06detail\x18\x03 \x01(\v2\x17.trilith.v1.ErrorDetailR\x06detail\"\x8a\b\n" +
-	"\vErrorDetail\x12*\n" +
-	"\x06reason\x18\x0e \x01(\x0e2\x12.trilith.v1.ReasonR\x06reason\x12$\n" +
-	"\x0eretry_after_ms\x18\x0f \x01(\rR\fretryAfterMs\x126\n" +
+	"request_id\x18\x06 \x01(\tR\trequestId\x129\n" +
+	"\bsequence\x18\a \x01(\v2\x1d.trilith.client.wire.SequenceR\bsequence\"u\n" +
+	"\vTxnResponse\x12!\n" +
+	"\tsucceeded\x18\x01 \x01(\bH\x00R\tsucceeded\x88\x01\x01\x125\n" +
+	"\aresults\x18\x02 \x03(\v2\x1b.trilith.client.wire.ResultR\aresultsB\f\n" +
 	"\n" +
-	"not_leader\x18\x01 \x01(\v2\x15.trilith.v1.NotLeaderH\x00R\tnotLeader\x129\n" +
-	"\vwrong_epoch\x18\x02 \x01(\v2\x16.trilith.v1.WrongEpochH\x00R\n" +
-	"wrongEpoch\x126\n" +
+	"_succeeded\"\xce\x01\n" +
+	"\aCompare\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
+	"\x06exists\x18\x02 \x01(\bH\x00R\x06exists\x12'\n" +
+	"\x0eversion_equals\x18\x03 \x01(\x04H\x00R\rversionEquals\x12%\n" +
+	"\rversion_below\x18\x04 \x01(\x04H\x00R\fversionBelow\x12#\n" +
+	"\fvalue_equals\x18\x05 \x01(\fH\x00R\vvalueEquals\x12\x1a\n" +
+	"\amatches\x18\x06 \x01(\tH\x00R\amatchesB\x06\n" +
+	"\x04that\"\xe4\x03\n" +
+	"\tOperation\x123\n" +
+	"\x03get\x18\x01 \x01(\v2\x1f.trilith.client.wire.GetRequestH\x00R\x03get\x123\n" +
+	"\x03put\x18\x02 \x01(\v2\x1f.trilith.client.wire.PutRequestH\x00R\x03put\x12<\n" +
+	"\x06delete\x18\x03 \x01(\v2\".trilith.client.wire.DeleteRequestH\x00R\x06delete\x12<\n" +
+	"\x06exists\x18\x04 \x01(\v2\".trilith.client.wire.ExistsRequestH\x00R\x06exists\x129\n" +
+	"\x05batch\x18\x05 \x01(\v2!.trilith.client.wire.BatchRequestH\x00R\x05batch\x123\n" +
+	"\x03txn\x18\x06 \x01(\v2\x1f.trilith.client.wire.TxnRequestH\x00R\x03txn\x12<\n" +
+	"\x06modify\x18\a \x01(\v2\".trilith.client.wire.ModifyRequestH\x00R\x06modify\x126\n" +
+	"\x04copy\x18\b \x01(\v2 .trilith.client.wire.CopyRequestH\x00R\x04copyB\v\n" +
+	"\toperation\"\xa0\x04\n" +
+	"\x06Result\x124\n" +
+	"\x03get\x18\x01 \x01(\v2 .trilith.client.wire.GetResponseH\x00R\x03get\x124\n" +
+	"\x03put\x18\x02 \x01(\v2 .trilith.client.wire.PutResponseH\x00R\x03put\x12=\n" +
+	"\x06delete\x18\x03 \x01(\v2#.trilith.client.wire.DeleteResponseH\x00R\x06delete\x12=\n" +
+	"\x06exists\x18\x04 \x01(\v2#.trilith.client.wire.ExistsResponseH\x00R\x06exists\x12:\n" +
+	"\x05batch\x18\x05 \x01(\v2\".trilith.client.wire.BatchResponseH\x00R\x05batch\x124\n" +
+	"\x03txn\x18\x06 \x01(\v2 .trilith.client.wire.TxnResponseH\x00R\x03txn\x12=\n" +
+	"\x06modify\x18\a \x01(\v2#.trilith.client.wire.ModifyResponseH\x00R\x06modify\x127\n" +
+	"\x04copy\x18\b \x01(\v2!.trilith.client.wire.CopyResponseH\x00R\x04copy\x128\n" +
+	"\afailure\x18\t \x01(\v2\x1c.trilith.client.wire.FailureH\x00R\afailureB\b\n" +
+	"\x06result\"\xfc\x01\n" +
+	"\fBatchRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12>\n" +
 	"\n" +
-	"over_limit\x18\x03 \x01(\v2\x15.trilith.v1.OverLimitH\x00R\toverLimit\x12E\n" +
-	"\x0foutcome_unknown\x18\x05 \x01(\v2\x1a.trilith.v1.OutcomeUnknownH\x00R\x0eoutcomeUnknown\x12?\n" +
-	"\runknown_table\x18\a \x01(\v2\x18.trilith.v1.UnknownTableH\x00R\funknownTable\x126\n" +
+	"operations\x18\x02 \x03(\v2\x1e.trilith.client.wire.OperationR\n" +
+	"operations\x12\x16\n" +
+	"\x06atomic\x18\x03 \x01(\bR\x06atomic\x12$\n" +
+	"\x0emax_read_bytes\x18\x04 \x01(\x04R\fmaxReadBytes\x12\x1d\n" +
 	"\n" +
-	"bad_cursor\x18\b \x01(\v2\x15.trilith.v1.BadCursorH\x00R\tbadCursor\x12B\n" +
-	"\x0ealready_exists\x18\t \x01(\v2\x19.trilith.v1.AlreadyExistsH\x00R\ralreadyExists\x12?\n" +
-	"\rwrong_cluster\x18\n" +
-	" \x01(\v2\x18.trilith.v1.WrongClusterH\x00R\fwrongCluster\x125\n" +
-	"\tcompacted\x18\f \x01(\v2\x15.trilith.v1.CompactedH\x00R\tcompacted\x123\n" +
-	"\tbad_token\x18\r \x01(\v2\x14.trilith.v1.BadTokenH\x00R\bbadToken\x12H\n" +
-	"\x10unique_violation\x18\x14 \x01(\v2\x1b.trilith.v1.UniqueViolationH\x00R\x0funiqueViolation\x12C\n" +
-	"\x0findex_not_ready\x18\x15 \x01(\v2\x19.trilith.v1.IndexNotReadyH\x00R\rindexNotReady\x12?\n" +
-	"\runknown_index\x18\x16 \x01(\v2\x18.trilith.v1.UnknownIndexH\x00R\funknownIndex\x12H\n" +
-	"\x10snapshot_expired\x18\x19 \x01(\v2\x1b.trilith.v1.SnapshotExpiredH\x00R\x0fsnapshotExpired\x12)\n" +
-	"\x10failed_operation\x18\x1e \x01(\tR\x0ffailedOperationB\b\n" +
-	"\x06detail\"9\n" +
-	"\x0fUniqueViolation\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\tR\x05index\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"W\n" +
-	"\rIndexNotReady\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\tR\x05index\x12\x18\n" +
-	"\apercent\x18\x02 \x01(\rR\apercent\x12\x16\n" +
-	"\x06failed\x18\x03 \x01(\tR\x06failed\"$\n" +
-	"\fUnknownIndex\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\tR\x05index\"L\n" +
-	"\x0fSnapshotExpired\x12'\n" +
-	"\rcovered_up_to\x18\x01 \x01(\rH\x00R\vcoveredUpTo\x88\x01\x01B\x10\n" +
-	"\x0e_covered_up_to\"\x1c\n" +
-	"\bBadToken\x12\x10\n" +
-	"\x03why\x18\x01 \x01(\tR\x03why\"_\n" +
-	"\tCompacted\x12\x1c\n" +
-	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x1c\n" +
-	"\trequested\x18\x02 \x01(\x04R\trequested\x12\x16\n" +
-	"\x06oldest\x18\x03 \x01(\x04R\x06oldest\"q\n" +
-	"\tNotLeader\x12\x1c\n" +
-	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x1f\n" +
-	"\vleader_node\x18\x02 \x01(\fR\n" +
-	"leaderNode\x12%\n" +
-	"\x0eleader_address\x18\x03 \x01(\tR\rleaderAddress\"k\n" +
+	"request_id\x18\x05 \x01(\tR\trequestId\x129\n" +
+	"\bsequence\x18\x06 \x01(\v2\x1d.trilith.client.wire.SequenceR\bsequence\"F\n" +
+	"\rBatchResponse\x125\n" +
+	"\aresults\x18\x01 \x03(\v2\x1b.trilith.client.wire.ResultR\aresults\"\x89\x04\n" +
+	"\fQueryRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\tR\x05index\x12\x18\n" +
+	"\x06equals\x18\x03 \x01(\tH\x00R\x06equals\x129\n" +
+	"\x06any_of\x18\x04 \x01(\v2 .trilith.client.wire.IndexValuesH\x00R\x05anyOf\x12\x18\n" +
+	"\x06prefix\x18\x05 \x01(\tH\x00R\x06prefix\x127\n" +
+	"\x05range\x18\x06 \x01(\v2\x1f.trilith.client.wire.IndexRangeH\x00R\x05range\x12E\n" +
+	"\amissing\x18\a \x01(\v2).trilith.client.wire.QueryRequest.MissingH\x00R\amissing\x12\x14\n" +
+	"\x05limit\x18\b \x01(\x04R\x05limit\x12\x16\n" +
+	"\x06cursor\x18\t \x01(\fR\x06cursor\x12\x18\n" +
+	"\areverse\x18\n" +
+	" \x01(\bR\areverse\x12\x1b\n" +
+	"\tkeys_only\x18\v \x01(\bR\bkeysOnly\x12\x14\n" +
+	"\x05count\x18\f \x01(\bR\x05count\x12\x14\n" +
+	"\x05stale\x18\r \x01(\bR\x05stale\x12\x18\n" +
+	"\aexplain\x18\x0e \x01(\bR\aexplain\x12\x1f\n" +
+	"\vsnapshot_ms\x18\x0f \x01(\x04R\n" +
+	"snapshotMs\x1a\t\n" +
+	"\aMissingB\a\n" +
+	"\x05which\"\xa2\x01\n" +
+	"\rQueryResponse\x12/\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.trilith.client.wire.ItemR\x05items\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x122\n" +
+	"\x04plan\x18\x04 \x01(\v2\x1e.trilith.client.wire.QueryPlanR\x04plan\"%\n" +
+	"\vIndexValues\x12\x16\n" +
+	"\x06values\x18\x01 \x03(\tR\x06values\"P\n" +
 	"\n" +
-	"WrongEpoch\x12:\n" +
+	"IndexRange\x12\x19\n" +
+	"\x05start\x18\x01 \x01(\tH\x00R\x05start\x88\x01\x01\x12\x15\n" +
+	"\x03end\x18\x02 \x01(\tH\x01R\x03end\x88\x01\x01B\b\n" +
+	"\x06_startB\x06\n" +
+	"\x04_end\"\xe5\x01\n" +
+	"\tQueryPlan\x128\n" +
+	"\x05index\x18\x01 \x01(\v2\".trilith.client.wire.IndexSettingsR\x05index\x12\x16\n" +
+	"\x06values\x18\x02 \x03(\tR\x06values\x12\x1e\n" +
 	"\n" +
-	"partitions\x18\x01 \x03(\v2\x1a.trilith.v1.PartitionEntryR\n" +
-	"partitions\x12!\n" +
-	"\fmap_revision\x18\x02 \x01(\x04R\vmapRevision\"`\n" +
-	"\tOverLimit\x12%\n" +
-	"\x04what\x18\x01 \x01(\x0e2\x11.trilith.v1.LimitR\x04what\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x16\n" +
-	"\x06actual\x18\x03 \x01(\x04R\x06actual\"=\n" +
-	"\x0eOutcomeUnknown\x12\x10\n" +
-	"\x03why\x18\x01 \x01(\tR\x03why\x12\x19\n" +
-	"\bis_final\x18\x02 \x01(\bR\aisFinal\"$\n" +
-	"\fUnknownTable\x12\x14\n" +
-	"\x05table\x18\x01 \x01(\tR\x05table\"\x1d\n" +
-	"\tBadCursor\x12\x10\n" +
-	"\x03why\x18\x01 \x01(\tR\x03why\"#\n" +
-	"\rAlreadyExists\x12\x12\n" +
-	"\x04what\x18\x01 \x01(\tR\x04what\"B\n" +
-	"\fWrongCluster\x12\x1a\n" +
-	"\bexpected\x18\x01 \x01(\fR\bexpected\x12\x16\n" +
-	"\x06actual\x18\x02 \x01(\fR\x06actual\"i\n" +
-	"\fReplicaEntry\x12\x18\n" +
-	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\fR\x04node\x12+\n" +
-	"\x04role\x18\x03 \x01(\x0e2\x17.trilith.v1.ReplicaRoleR\x04role\"\xec\x01\n" +
-	"\x0ePartitionEntry\x12\x1c\n" +
-	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x14\n" +
-	"\x05table\x18\x02 \x01(\rR\x05table\x12!\n" +
-	"\ffirst_bucket\x18\x03 \x01(\rR\vfirstBucket\x12\x1f\n" +
-	"\vlast_bucket\x18\x04 \x01(\rR\n" +
-	"lastBucket\x12\x14\n" +
-	"\x05epoch\x18\x05 \x01(\x04R\x05epoch\x124\n" +
-	"\breplicas\x18\x06 \x03(\v2\x18.trilith.v1.ReplicaEntryR\breplicas\x12\x16\n" +
-	"\x06leader\x18\a \x01(\fR\x06leader**\n" +
-	"\fTransactions\x12\f\n" +
-	"\bONE_SLOT\x10\x00\x12\f\n" +
-	"\bANY_KEYS\x10\x01*<\n" +
-	"\tIndexType\x12\n" +
+	"partitions\x18\x03 \x01(\rR\n" +
+	"partitions\x12\x1a\n" +
+	"\brequests\x18\x04 \x01(\rR\brequests\x12\x18\n" +
+	"\aentries\x18\x05 \x01(\x04R\aentries\x12\x14\n" +
+	"\x05items\x18\x06 \x01(\x04R\x05items\x12\x1a\n" +
+	"\breturned\x18\a \x01(\x04R\breturned\"t\n" +
+	"\rExistsRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12%\n" +
+	"\x0eawait_deletion\x18\x04 \x01(\bR\rawaitDeletion\"(\n" +
+	"\x0eExistsResponse\x12\x16\n" +
+	"\x06exists\x18\x01 \x01(\bR\x06exists\"\xf6\x01\n" +
+	"\vCopyRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\fR\x06source\x12 \n" +
+	"\vdestination\x18\x03 \x01(\fR\vdestination\x12\x18\n" +
+	"\areplace\x18\x04 \x01(\bR\areplace\x12#\n" +
+	"\rremove_source\x18\x05 \x01(\bR\fremoveSource\x12\x1d\n" +
 	"\n" +
-	"\x06STRING\x10\x00\x12\n" +
+	"request_id\x18\x06 \x01(\tR\trequestId\x129\n" +
+	"\bsequence\x18\a \x01(\v2\x1d.trilith.client.wire.SequenceR\bsequence\"(\n" +
+	"\fCopyResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\"\x9e\x01\n" +
+	"\x0eCommandRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x1c\n" +
+	"\targuments\x18\x02 \x03(\fR\targuments\x12\x1d\n" +
 	"\n" +
-	"\x06NUMBER\x10\x01\x12\b\n" +
-	"\x04BOOL\x10\x02\x12\r\n" +
-	"\tTIMESTAMP\x10\x03*e\n" +
-	"\vContentKind\x12\t\n" +
-	"\x05BYTES\x10\x00\x12\b\n" +
-	"\x04TEXT\x10\x01\x12\b\n" +
-	"\x04JSON\x10\x02\x12\b\n" +
-	"\x04HASH\x10\x03\x12\b\n" +
-	"\x04LIST\x10\x04\x12\a\n" +
-	"\x03SET\x10\x05\x12\x0e\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\x129\n" +
+	"\bsequence\x18\x04 \x01(\v2\x1d.trilith.client.wire.SequenceR\bsequence\"C\n" +
+	"\x0fCommandResponse\x120\n" +
+	"\x05reply\x18\x01 \x01(\v2\x1a.trilith.client.wire.ReplyR\x05reply\"\x95\x02\n" +
+	"\x05Reply\x12\x14\n" +
+	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x18\n" +
+	"\x06status\x18\x02 \x01(\tH\x00R\x06status\x12\x1a\n" +
+	"\ainteger\x18\x03 \x01(\x12H\x00R\ainteger\x12\x18\n" +
+	"\x06number\x18\x04 \x01(\x01H\x00R\x06number\x12\x1a\n" +
+	"\aboolean\x18\x05 \x01(\bH\x00R\aboolean\x127\n" +
+	"\x05array\x18\x06 \x01(\v2\x1f.trilith.client.wire.ReplyArrayH\x00R\x05array\x121\n" +
+	"\x03map\x18\a \x01(\v2\x1d.trilith.client.wire.ReplyMapH\x00R\x03map\x12\x16\n" +
+	"\x05error\x18\b \x01(\tH\x00R\x05errorB\x06\n" +
+	"\x04kind\"D\n" +
 	"\n" +
-	"SORTED_SET\x10\x06\x12\n" +
+	"ReplyArray\x126\n" +
+	"\belements\x18\x01 \x03(\v2\x1a.trilith.client.wire.ReplyR\belements\"@\n" +
+	"\bReplyMap\x124\n" +
+	"\x05pairs\x18\x01 \x03(\v2\x1e.trilith.client.wire.ReplyPairR\x05pairs\"k\n" +
+	"\tReplyPair\x12,\n" +
+	"\x03key\x18\x01 \x01(\v2\x1a.trilith.client.wire.ReplyR\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.trilith.client.wire.ReplyR\x05value\"O\n" +
+	"\rStreamRequest\x12>\n" +
 	"\n" +
-	"\x06STREAM\x10\a*\xb7\r\n" +
-	"\x06Reason\x12\x16\n" +
-	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
-	"\x16REASON_INVALID_REQUEST\x10\x01\x12\x15\n" +
-	"\x11REASON_OVER_LIMIT\x10\x02\x12\x15\n" +
-	"\x11REASON_CROSS_SLOT\x10\x03\x12\x15\n" +
-	"\x11REASON_BAD_CURSOR\x10\x04\x12\x14\n" +
-	"\x10REASON_BAD_TOKEN\x10\x05\x12\x18\n" +
-	"\x14REASON_NOT_SUPPORTED\x10\x06\x12\x1a\n" +
-	"\x16REASON_SEQUENCE_REUSED\x10\a\x12\x1a\n" +
-	"\x16REASON_UNAUTHENTICATED\x10\b\x12\x1c\n" +
-	"\x18REASON_PERMISSION_DENIED\x10\t\x12\x18\n" +
-	"\x14REASON_UNKNOWN_TABLE\x10\n" +
-	"\x12\x18\n" +
-	"\x14REASON_UNKNOWN_INDEX\x10\v\x12\x14\n" +
-	"\x10REASON_NOT_FOUND\x10\f\x12\x19\n" +
-	"\x15REASON_ALREADY_EXISTS\x10\r\x12\x1e\n" +
-	"\x1aREASON_FAILED_PRECONDITION\x10\x0e\x12\x13\n" +
-	"\x0fREASON_CONFLICT\x10\x0f\x12\x18\n" +
-	"\x14REASON_WRONG_CLUSTER\x10\x10\x12\x1a\n" +
-	"\x16REASON_INDEX_NOT_READY\x10\x11\x12\x1b\n" +
-	"\x17REASON_SNAPSHOT_EXPIRED\x10\x12\x12\x14\n" +
-	"\x10REASON_COMPACTED\x10\x13\x12\x1c\n" +
-	"\x18REASON_CONDITION_NOT_MET\x10\x14\x12\x1b\n" +
-	"\x17REASON_UNIQUE_VIOLATION\x10\x15\x12\x1e\n" +
-	"\x1aREASON_VIOLATES_CONSTRAINT\x10\x16\x12\x15\n" +
-	"\x11REASON_WRONG_TYPE\x10\x17\x12\x16\n" +
-	"\x12REASON_NO_SUCH_KEY\x10\x18\x12\x19\n" +
-	"\x15REASON_NOT_AN_INTEGER\x10\x19\x12\x17\n" +
-	"\x13REASON_NOT_A_NUMBER\x10\x1a\x12\x13\n" +
-	"\x0fREASON_OVERFLOW\x10\x1b\x12\x15\n" +
-	"\x11REASON_NOT_FINITE\x10\x1c\x12\x13\n" +
-	"\x0fREASON_NOT_JSON\x10\x1d\x12\x17\n" +
-	"\x13REASON_NO_SUCH_PATH\x10\x1e\x12\x1c\n" +
-	"\x18REASON_PATCH_TEST_FAILED\x10\x1f\x12\x1e\n" +
-	"\x1aREASON_PATCH_TOO_EXPENSIVE\x10 \x12\x1b\n" +
-	"\x17REASON_RESULT_TOO_LARGE\x10!\x12\x1a\n" +
-	"\x16REASON_RESULT_TOO_DEEP\x10\"\x12\x14\n" +
-	"\x10REASON_DISK_FULL\x10#\x12\x18\n" +
-	"\x14REASON_STORAGE_QUOTA\x10$\x12\x1f\n" +
-	"\x1bREASON_NO_ROOM_FOR_REPLICAS\x10%\x12\x15\n" +
-	"\x11REASON_RATE_LIMIT\x10&\x12\x15\n" +
-	"\x11REASON_RATE_QUOTA\x10'\x12\x15\n" +
-	"\x11REASON_OVERLOADED\x10(\x12\x1b\n" +
-	"\x17REASON_WRITE_QUEUE_FULL\x10)\x12\x1d\n" +
-	"\x19REASON_FORWARD_QUEUE_FULL\x10*\x12\x17\n" +
-	"\x13REASON_MEMORY_LIMIT\x10+\x12\x19\n" +
-	"\x15REASON_WRITE_DEFERRED\x10,\x12\x1d\n" +
-	"\x19REASON_TOO_MANY_SNAPSHOTS\x10.\x12\x1a\n" +
-	"\x16REASON_TOO_MANY_LOGINS\x10/\x12\x15\n" +
-	"\x11REASON_NOT_LEADER\x100\x12\x16\n" +
-	"\x12REASON_WRONG_EPOCH\x101\x12\x14\n" +
-	"\x10REASON_NO_LEADER\x102\x12\x1d\n" +
-	"\x19REASON_NO_METADATA_LEADER\x103\x12\x1b\n" +
-	"\x17REASON_NODE_UNREACHABLE\x104\x12\x19\n" +
-	"\x15REASON_NODE_NOT_READY\x105\x12\x18\n" +
-	"\x14REASON_SHUTTING_DOWN\x106\x12\x15\n" +
-	"\x11REASON_NO_CLUSTER\x107\x12\x1c\n" +
-	"\x18REASON_DEADLINE_EXCEEDED\x108\x12\x16\n" +
-	"\x12REASON_INTERRUPTED\x109\x12\x1b\n" +
-	"\x17REASON_BACKUP_NOT_READY\x10:\x12!\n" +
-	"\x1dREASON_EARLIER_REQUEST_FAILED\x10;\x12\x17\n" +
-	"\x13REASON_DATA_DAMAGED\x10<\x12\x1b\n" +
-	"\x17REASON_EXECUTION_FAILED\x10=\x12\x1a\n" +
-	"\x16REASON_OUTCOME_UNKNOWN\x10>\x12\x15\n" +
-	"\x11REASON_INCOMPLETE\x10?\x12\x13\n" +
-	"\x0fREASON_INTERNAL\x10@\x12\x1a\n" +
-	"\x16REASON_TABLE_NOT_READY\x10A*\xb7\x06\n" +
-	"\x05Limit\x12\x15\n" +
-	"\x11LIMIT_UNSPECIFIED\x10\x00\x12\x13\n" +
-	"\x0fLIMIT_KEY_BYTES\x10\x01\x12\x15\n" +
-	"\x11LIMIT_VALUE_BYTES\x10\x02\x12\x1a\n" +
-	"\x16LIMIT_BATCH_OPERATIONS\x10\x03\x12\x15\n" +
-	"\x11LIMIT_BATCH_BYTES\x10\x04\x12\x14\n" +
-	"\x10LIMIT_READ_BYTES\x10\x05\x12\x17\n" +
-	"\x13LIMIT_WRITTEN_BYTES\x10\x06\x12\x17\n" +
-	"\x13LIMIT_REQUEST_BYTES\x10\a\x12\x1f\n" +
-	"\x1bLIMIT_DECODED_REQUEST_BYTES\x10\b\x12\x17\n" +
-	"\x13LIMIT_COMMAND_BYTES\x10\t\x12\x17\n" +
-	"\x13LIMIT_MESSAGE_BYTES\x10\n" +
-	"\x12\x17\n" +
-	"\x13LIMIT_CHANNEL_BYTES\x10\v\x12\x16\n" +
-	"\x12LIMIT_SNAPSHOT_TTL\x10\f\x12\x19\n" +
-	"\x15LIMIT_WATCH_INTERESTS\x10\r\x12\x16\n" +
-	"\x12LIMIT_INDEX_VALUES\x10\x0e\x12\x11\n" +
-	"\rLIMIT_INDEXES\x10\x0f\x12\x10\n" +
-	"\fLIMIT_TABLES\x10\x10\x12\x14\n" +
-	"\x10LIMIT_PARTITIONS\x10\x11\x12\x16\n" +
-	"\x12LIMIT_ACTIVE_MOVES\x10\x12\x12\x17\n" +
-	"\x13LIMIT_ALLOCATED_IDS\x10\x13\x12\x12\n" +
-	"\x0eLIMIT_SETTINGS\x10\x14\x12\x1c\n" +
-	"\x18LIMIT_SETTING_NAME_BYTES\x10\x15\x12\x1d\n" +
-	"\x19LIMIT_SETTING_VALUE_BYTES\x10\x16\x12\x16\n" +
-	"\x12LIMIT_AUTHOR_BYTES\x10\x17\x12\x0f\n" +
-	"\vLIMIT_USERS\x10\x18\x12\x15\n" +
-	"\x11LIMIT_OWNER_BYTES\x10\x19\x12\x10\n" +
-	"\fLIMIT_GRANTS\x10\x1a\x12\x15\n" +
-	"\x11LIMIT_GRANT_BYTES\x10\x1b\x12\x14\n" +
-	"\x10LIMIT_IDENTITIES\x10\x1c\x12\x18\n" +
-	"\x14LIMIT_IDENTITY_BYTES\x10\x1d\x12\x1c\n" +
-	"\x18LIMIT_TOKEN_ISSUER_BYTES\x10\x1e\x12\x17\n" +
-	"\x13LIMIT_DERIVED_BYTES\x10\x1f\x12\x14\n" +
-	"\x10LIMIT_WORK_BYTES\x10 \x12\x16\n" +
-	"\x12LIMIT_MEMORY_BYTES\x10!*%\n" +
-	"\vReplicaRole\x12\t\n" +
-	"\x05VOTER\x10\x00\x12\v\n" +
-	"\aLEARNER\x10\x01b\x06proto3"
+	"operations\x18\x01 \x03(\v2\x1e.trilith.client.wire.OperationR\n" +
+	"operations\"G\n" +
+	"\x0eStreamResponse\x125\n" +
+	"\aresults\x18\x01 \x03(\v2\x1b.trilith.client.wire.ResultR\aresults\"\xa5\x01\n" +
+	"\bSequence\x12\x1b\n" +
+	"\tclient_id\x18\x01 \x01(\fR\bclientId\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x123\n" +
+	"\x15lowest_unacknowledged\x18\x03 \x01(\x04R\x14lowestUnacknowledged\x12\x18\n" +
+	"\aattempt\x18\x04 \x01(\rR\aattempt\x12\x15\n" +
+	"\x06age_ms\x18\x05 \x01(\x04R\x05ageMs*\xcd\x01\n" +
+	"\vContentKind\x12\x16\n" +
+	"\x12CONTENT_KIND_BYTES\x10\x00\x12\x15\n" +
+	"\x11CONTENT_KIND_TEXT\x10\x01\x12\x15\n" +
+	"\x11CONTENT_KIND_JSON\x10\x02\x12\x15\n" +
+	"\x11CONTENT_KIND_HASH\x10\x03\x12\x15\n" +
+	"\x11CONTENT_KIND_LIST\x10\x04\x12\x14\n" +
+	"\x10CONTENT_KIND_SET\x10\x05\x12\x1b\n" +
+	"\x17CONTENT_KIND_SORTED_SET\x10\x06\x12\x17\n" +
+	"\x13CONTENT_KIND_STREAM\x10\aB\"Z trilith.dev/client/internal/wireb\x06proto3"
 
 var (
-	file_trilith_v1_kv_proto_rawDescOnce sync.Once
-	file_trilith_v1_kv_proto_rawDescData []byte
+	file_trilith_client_wire_kv_proto_rawDescOnce sync.Once
+	file_trilith_client_wire_kv_proto_rawDescData []byte
 )
 
-func file_trilith_v1_kv_proto_rawDescGZIP() []byte {
-	file_trilith_v1_kv_proto_rawDescOnce.Do(func() {
-		file_trilith_v1_kv_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)))
+func file_trilith_client_wire_kv_proto_rawDescGZIP() []byte {
+	file_trilith_client_wire_kv_proto_rawDescOnce.Do(func() {
+		file_trilith_client_wire_kv_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_trilith_client_wire_kv_proto_rawDesc), len(file_trilith_client_wire_kv_proto_rawDesc)))
 	})
-	return file_trilith_v1_kv_proto_rawDescData
+	return file_trilith_client_wire_kv_proto_rawDescData
 }
 
-var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
-var file_trilith_v1_kv_proto_goTypes = []any{
-	(Transactions)(0),             // 0: trilith.v1.Transactions
-	(IndexType)(0),                // 1: trilith.v1.IndexType
-	(ContentKind)(0),              // 2: trilith.v1.ContentKind
-	(Reason)(0),                   // 3: trilith.v1.Reason
-	(Limit)(0),                    // 4: trilith.v1.Limit
-	(ReplicaRole)(0),              // 5: trilith.v1.ReplicaRole
-	(ValueSettings_Constraint)(0), // 6: trilith.v1.ValueSettings.Constraint
-	(HistorySettings_Keep)(0),     // 7: trilith.v1.HistorySettings.Keep
-	(Renew_Only)(0),               // 8: trilith.v1.Renew.Only
-	(Event_Kind)(0),               // 9: trilith.v1.Event.Kind
-	(*TableSettings)(nil),         // 10: trilith.v1.TableSettings
-	(*TableOptions)(nil),          // 11: trilith.v1.TableOptions
-	(*ValueSettings)(nil),         // 12: trilith.v1.ValueSettings
-	(*IndexSettings)(nil),         // 13: trilith.v1.IndexSettings
-	(*HistorySettings)(nil),       // 14: trilith.v1.HistorySettings
-	(*Item)(nil),                  // 15: trilith.v1.Item
-	(*GetRequest)(nil),            // 16: trilith.v1.GetRequest
-	(*GetResponse)(nil),           // 17: trilith.v1.GetResponse
-	(*Retry)(nil),                 // 18: trilith.v1.Retry
-	(*Condition)(nil),             // 19: trilith.v1.Condition
-	(*PutRequest)(nil),            // 20: trilith.v1.PutRequest
-	(*PutResponse)(nil),           // 21: trilith.v1.PutResponse
-	(*DeleteRequest)(nil),         // 22: trilith.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 23: trilith.v1.DeleteResponse
-	(*ExistsRequest)(nil),         // 24: trilith.v1.ExistsRequest
-	(*ExistsResponse)(nil),        // 25: trilith.v1.ExistsResponse
-	(*Lifetime)(nil),              // 26: trilith.v1.Lifetime
-	(*ModifyRequest)(nil),         // 27: trilith.v1.ModifyRequest
-	(*Replace)(nil),               // 28: trilith.v1.Replace
-	(*Renew)(nil),                 // 29: trilith.v1.Renew
-	(*Overwrite)(nil),             // 30: trilith.v1.Overwrite
-	(*ModifyResponse)(nil),        // 31: trilith.v1.ModifyResponse
-	(*CopyRequest)(nil),           // 32: trilith.v1.CopyRequest
-	(*CopyResponse)(nil),          // 33: trilith.v1.CopyResponse
-	(*ClearRequest)(nil),          // 34: trilith.v1.ClearRequest
-	(*ClearResponse)(nil),         // 35: trilith.v1.ClearResponse
-	(*CommandRequest)(nil),        // 36: trilith.v1.CommandRequest
-	(*CommandResponse)(nil),       // 37: trilith.v1.CommandResponse
-	(*Reply)(nil),                 // 38: trilith.v1.Reply
-	(*ReplyArray)(nil),            // 39: trilith.v1.ReplyArray
-	(*ReplyMap)(nil),              // 40: trilith.v1.ReplyMap
-	(*ReplyPair)(nil),             // 41: trilith.v1.ReplyPair
-	(*ExecuteRequest)(nil),        // 42: trilith.v1.ExecuteRequest
-	(*CommandLine)(nil),           // 43: trilith.v1.CommandLine
-	(*WatchedKey)(nil),            // 44: trilith.v1.WatchedKey
-	(*ExecuteEnvironment)(nil),    // 45: trilith.v1.ExecuteEnvironment
-	(*ExecuteResponse)(nil),       // 46: trilith.v1.ExecuteResponse
-	(*MessagePosition)(nil),       // 47: trilith.v1.MessagePosition
-	(*ChannelMessage)(nil),        // 48: trilith.v1.ChannelMessage
-	(*KeyAccess)(nil),             // 49: trilith.v1.KeyAccess
-	(*Operation)(nil),             // 50: trilith.v1.Operation
-	(*Result)(nil),                // 51: trilith.v1.Result
-	(*BatchRequest)(nil),          // 52: trilith.v1.BatchRequest
-	(*BatchResponse)(nil),         // 53: trilith.v1.BatchResponse
-	(*Compare)(nil),               // 54: trilith.v1.Compare
-	(*TxnRequest)(nil),            // 55: trilith.v1.TxnRequest
-	(*TxnResponse)(nil),           // 56: trilith.v1.TxnResponse
-	(*ScanRequest)(nil),           // 57: trilith.v1.ScanRequest
-	(*ScanResponse)(nil),          // 58: trilith.v1.ScanResponse
-	(*QueryRequest)(nil),          // 59: trilith.v1.QueryRequest
-	(*IndexValues)(nil),           // 60: trilith.v1.IndexValues
-	(*IndexRange)(nil),            // 61: trilith.v1.IndexRange
-	(*QueryResponse)(nil),         // 62: trilith.v1.QueryResponse
-	(*QueryPlan)(nil),             // 63: trilith.v1.QueryPlan
-	(*WatchRequest)(nil),          // 64: trilith.v1.WatchRequest
-	(*BeginWatch)(nil),            // 65: trilith.v1.BeginWatch
-	(*Interest)(nil),              // 66: trilith.v1.Interest
-	(*KeyRange)(nil),              // 67: trilith.v1.KeyRange
-	(*WatchResponse)(nil),         // 68: trilith.v1.WatchResponse
-	(*Event)(nil),                 // 69: trilith.v1.Event
-	(*StreamRequest)(nil),         // 70: trilith.v1.StreamRequest
-	(*StreamResponse)(nil),        // 71: trilith.v1.StreamResponse
-	(*Failure)(nil),               // 72: trilith.v1.Failure
-	(*ErrorDetail)(nil),           // 73: trilith.v1.ErrorDetail
-	(*UniqueViolation)(nil),       // 74: trilith.v1.UniqueViolation
-	(*IndexNotReady)(nil),         // 75: trilith.v1.IndexNotReady
-	(*UnknownIndex)(nil),          // 76: trilith.v1.UnknownIndex
-	(*SnapshotExpired)(nil),       // 77: trilith.v1.SnapshotExpired
-	(*BadToken)(nil),              // 78: trilith.v1.BadToken
-	(*Compacted)(nil),             // 79: trilith.v1.Compacted
-	(*NotLeader)(nil),             // 80: trilith.v1.NotLeader
-	(*WrongEpoch)(nil),            // 81: trilith.v1.WrongEpoch
-	(*OverLimit)(nil),             // 82: trilith.v1.OverLimit
-	(*OutcomeUnknown)(nil),        // 83: trilith.v1.OutcomeUnknown
-	(*UnknownTable)(nil),          // 84: trilith.v1.UnknownTable
-	(*BadCursor)(nil),             // 85: trilith.v1.BadCursor
-	(*AlreadyExists)(nil),         // 86: trilith.v1.AlreadyExists
-	(*WrongCluster)(nil),          // 87: trilith.v1.WrongCluster
-	(*ReplicaEntry)(nil),          // 88: trilith.v1.ReplicaEntry
-	(*PartitionEntry)(nil),        // 89: trilith.v1.PartitionEntry
+var file_trilith_client_wire_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_trilith_client_wire_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_trilith_client_wire_kv_proto_goTypes = []any{
+	(ContentKind)(0),             // 0: trilith.client.wire.ContentKind
+	(Renew_Only)(0),              // 1: trilith.client.wire.Renew.Only
+	(Event_Kind)(0),              // 2: trilith.client.wire.Event.Kind
+	(*GetRequest)(nil),           // 3: trilith.client.wire.GetRequest
+	(*GetResponse)(nil),          // 4: trilith.client.wire.GetResponse
+	(*Item)(nil),                 // 5: trilith.client.wire.Item
+	(*PutRequest)(nil),           // 6: trilith.client.wire.PutRequest
+	(*PutResponse)(nil),          // 7: trilith.client.wire.PutResponse
+	(*Condition)(nil),            // 8: trilith.client.wire.Condition
+	(*DeleteRequest)(nil),        // 9: trilith.client.wire.DeleteRequest
+	(*DeleteResponse)(nil),       // 10: trilith.client.wire.DeleteResponse
+	(*ModifyRequest)(nil),        // 11: trilith.client.wire.ModifyRequest
+	(*ModifyResponse)(nil),       // 12: trilith.client.wire.ModifyResponse
+	(*Renew)(nil),                // 13: trilith.client.wire.Renew
+	(*Lifetime)(nil),             // 14: trilith.client.wire.Lifetime
+	(*Overwrite)(nil),            // 15: trilith.client.wire.Overwrite
+	(*Replace)(nil),              // 16: trilith.client.wire.Replace
+	(*Take)(nil),                 // 17: trilith.client.wire.Take
+	(*ScanRequest)(nil),          // 18: trilith.client.wire.ScanRequest
+	(*ScanResponse)(nil),         // 19: trilith.client.wire.ScanResponse
+	(*WatchRequest)(nil),         // 20: trilith.client.wire.WatchRequest
+	(*WatchResponse)(nil),        // 21: trilith.client.wire.WatchResponse
+	(*BeginWatch)(nil),           // 22: trilith.client.wire.BeginWatch
+	(*Interest)(nil),             // 23: trilith.client.wire.Interest
+	(*KeyRange)(nil),             // 24: trilith.client.wire.KeyRange
+	(*Event)(nil),                // 25: trilith.client.wire.Event
+	(*TxnRequest)(nil),           // 26: trilith.client.wire.TxnRequest
+	(*TxnResponse)(nil),          // 27: trilith.client.wire.TxnResponse
+	(*Compare)(nil),              // 28: trilith.client.wire.Compare
+	(*Operation)(nil),            // 29: trilith.client.wire.Operation
+	(*Result)(nil),               // 30: trilith.client.wire.Result
+	(*BatchRequest)(nil),         // 31: trilith.client.wire.BatchRequest
+	(*BatchResponse)(nil),        // 32: trilith.client.wire.BatchResponse
+	(*QueryRequest)(nil),         // 33: trilith.client.wire.QueryRequest
+	(*QueryResponse)(nil),        // 34: trilith.client.wire.QueryResponse
+	(*IndexValues)(nil),          // 35: trilith.client.wire.IndexValues
+	(*IndexRange)(nil),           // 36: trilith.client.wire.IndexRange
+	(*QueryPlan)(nil),            // 37: trilith.client.wire.QueryPlan
+	(*ExistsRequest)(nil),        // 38: trilith.client.wire.ExistsRequest
+	(*ExistsResponse)(nil),       // 39: trilith.client.wire.ExistsResponse
+	(*CopyRequest)(nil),          // 40: trilith.client.wire.CopyRequest
+	(*CopyResponse)(nil),         // 41: trilith.client.wire.CopyResponse
+	(*CommandRequest)(nil),       // 42: trilith.client.wire.CommandRequest
+	(*CommandResponse)(nil),      // 43: trilith.client.wire.CommandResponse
+	(*Reply)(nil),                // 44: trilith.client.wire.Reply
+	(*ReplyArray)(nil),           // 45: trilith.client.wire.ReplyArray
+	(*ReplyMap)(nil),             // 46: trilith.client.wire.ReplyMap
+	(*ReplyPair)(nil),            // 47: trilith.client.wire.ReplyPair
+	(*StreamRequest)(nil),        // 48: trilith.client.wire.StreamRequest
+	(*StreamResponse)(nil),       // 49: trilith.client.wire.StreamResponse
+	(*Sequence)(nil),             // 50: trilith.client.wire.Sequence
+	(*Lifetime_Unchanged)(nil),   // 51: trilith.client.wire.Lifetime.Unchanged
+	(*Lifetime_NoExpiry)(nil),    // 52: trilith.client.wire.Lifetime.NoExpiry
+	(*QueryRequest_Missing)(nil), // 53: trilith.client.wire.QueryRequest.Missing
+	(*Failure)(nil),              // 54: trilith.client.wire.Failure
+	(*IndexSettings)(nil),        // 55: trilith.client.wire.IndexSettings
 }
-var file_trilith_v1_kv_proto_depIdxs = []int32{
-	14,  // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
-	13,  // 1: trilith.v1.TableSettings.indexes:type_name -> trilith.v1.IndexSettings
-	12,  // 2: trilith.v1.TableSettings.values:type_name -> trilith.v1.ValueSettings
-	14,  // 3: trilith.v1.TableOptions.history:type_name -> trilith.v1.HistorySettings
-	12,  // 4: trilith.v1.TableOptions.values:type_name -> trilith.v1.ValueSettings
-	0,   // 5: trilith.v1.TableOptions.transactions:type_name -> trilith.v1.Transactions
-	6,   // 6: trilith.v1.ValueSettings.constraint:type_name -> trilith.v1.ValueSettings.Constraint
-	1,   // 7: trilith.v1.IndexSettings.type:type_name -> trilith.v1.IndexType
-	7,   // 8: trilith.v1.HistorySettings.keep:type_name -> trilith.v1.HistorySettings.Keep
-	2,   // 9: trilith.v1.Item.content:type_name -> trilith.v1.ContentKind
-	15,  // 10: trilith.v1.GetResponse.item:type_name -> trilith.v1.Item
-	19,  // 11: trilith.v1.PutRequest.condition:type_name -> trilith.v1.Condition
-	2,   // 12: trilith.v1.PutRequest.content:type_name -> trilith.v1.ContentKind
-	18,  // 13: trilith.v1.PutRequest.retry:type_name -> trilith.v1.Retry
-	19,  // 14: trilith.v1.DeleteRequest.condition:type_name -> trilith.v1.Condition
-	18,  // 15: trilith.v1.DeleteRequest.retry:type_name -> trilith.v1.Retry
-	28,  // 16: trilith.v1.ModifyRequest.replace:type_name -> trilith.v1.Replace
-	29,  // 17: trilith.v1.ModifyRequest.renew:type_name -> trilith.v1.Renew
-	30,  // 18: trilith.v1.ModifyRequest.overwrite:type_name -> trilith.v1.Overwrite
-	18,  // 19: trilith.v1.ModifyRequest.retry:type_name -> trilith.v1.Retry
-	19,  // 20: trilith.v1.ModifyRequest.condition:type_name -> trilith.v1.Condition
-	2,   // 21: trilith.v1.Replace.content:type_name -> trilith.v1.ContentKind
-	19,  // 22: trilith.v1.Replace.condition:type_name -> trilith.v1.Condition
-	26,  // 23: trilith.v1.Replace.lifetime:type_name -> trilith.v1.Lifetime
-	26,  // 24: trilith.v1.Renew.lifetime:type_name -> trilith.v1.Lifetime
-	8,   // 25: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
-	15,  // 26: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
-	18,  // 27: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
-	18,  // 28: trilith.v1.ClearRequest.retry:type_name -> trilith.v1.Retry
-	18,  // 29: trilith.v1.CommandRequest.retry:type_name -> trilith.v1.Retry
-	38,  // 30: trilith.v1.CommandResponse.reply:type_name -> trilith.v1.Reply
-	39,  // 31: trilith.v1.Reply.array:type_name -> trilith.v1.ReplyArray
-	40,  // 32: trilith.v1.Reply.map:type_name -> trilith.v1.ReplyMap
-	38,  // 33: trilith.v1.ReplyArray.elements:type_name -> trilith.v1.Reply
-	41,  // 34: trilith.v1.ReplyMap.pairs:type_name -> trilith.v1.ReplyPair
-	38,  // 35: trilith.v1.ReplyPair.key:type_name -> trilith.v1.Reply
-	38,  // 36: trilith.v1.ReplyPair.value:type_name -> trilith.v1.Reply
-	43,  // 37: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
-	44,  // 38: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
-	18,  // 39: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
-	45,  // 40: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
-	43,  // 41: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
-	44,  // 42: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
-	47,  // 43: trilith.v1.ExecuteResponse.last_message:type_name -> trilith.v1.MessagePosition
-	49,  // 44: trilith.v1.ExecuteResponse.accesses:type_name -> trilith.v1.KeyAccess
-	16,  // 45: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
-	20,  // 46: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
-	22,  // 47: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
-	24,  // 48: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
-	52,  // 49: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
-	55,  // 50: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
-	27,  // 51: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
-	32,  // 52: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
-	34,  // 53: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
-	42,  // 54: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
-	17,  // 55: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
-	21,  // 56: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
-	23,  // 57: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
-	25,  // 58: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
-	53,  // 59: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
-	56,  // 60: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
-	72,  // 61: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
-	31,  // 62: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
-	33,  // 63: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
-	35,  // 64: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
-	46,  // 65: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
-	50,  // 66: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
-	18,  // 67: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
-	51,  // 68: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
-	54,  // 69: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
-	50,  // 70: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
-	50,  // 71: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
-	18,  // 72: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
-	51,  // 73: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
-	15,  // 74: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
-	60,  // 75: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
-	61,  // 76: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
-	15,  // 77: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
-	63,  // 78: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
-	13,  // 79: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
-	65,  // 80: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
-	66,  // 81: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
-	66,  // 82: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
-	67,  // 83: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
-	69,  // 84: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
-	9,   // 85: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
-	15,  // 86: trilith.v1.Event.item:type_name -> trilith.v1.Item
-	15,  // 87: trilith.v1.Event.before:type_name -> trilith.v1.Item
-	48,  // 88: trilith.v1.Event.message:type_name -> trilith.v1.ChannelMessage
-	50,  // 89: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
-	51,  // 90: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
-	73,  // 91: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	3,   // 92: trilith.v1.ErrorDetail.reason:type_name -> trilith.v1.Reason
-	80,  // 93: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	81,  // 94: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	82,  // 95: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	83,  // 96: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	84,  // 97: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	85,  // 98: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	86,  // 99: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	87,  // 100: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	79,  // 101: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	78,  // 102: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	74,  // 103: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	75,  // 104: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	76,  // 105: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	77,  // 106: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	89,  // 107: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	4,   // 108: trilith.v1.OverLimit.what:type_name -> trilith.v1.Limit
-	5,   // 109: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	88,  // 110: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	111, // [111:111] is the sub-list for method output_type
-	111, // [111:111] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+var file_trilith_client_wire_kv_proto_depIdxs = []int32{
+	5,  // 0: trilith.client.wire.GetResponse.item:type_name -> trilith.client.wire.Item
+	0,  // 1: trilith.client.wire.Item.content:type_name -> trilith.client.wire.ContentKind
+	8,  // 2: trilith.client.wire.PutRequest.condition:type_name -> trilith.client.wire.Condition
+	0,  // 3: trilith.client.wire.PutRequest.content:type_name -> trilith.client.wire.ContentKind
+	50, // 4: trilith.client.wire.PutRequest.sequence:type_name -> trilith.client.wire.Sequence
+	8,  // 5: trilith.client.wire.DeleteRequest.condition:type_name -> trilith.client.wire.Condition
+	50, // 6: trilith.client.wire.DeleteRequest.sequence:type_name -> trilith.client.wire.Sequence
+	13, // 7: trilith.client.wire.ModifyRequest.renew:type_name -> trilith.client.wire.Renew
+	15, // 8: trilith.client.wire.ModifyRequest.overwrite:type_name -> trilith.client.wire.Overwrite
+	16, // 9: trilith.client.wire.ModifyRequest.replace:type_name -> trilith.client.wire.Replace
+	17, // 10: trilith.client.wire.ModifyRequest.take:type_name -> trilith.client.wire.Take
+	8,  // 11: trilith.client.wire.ModifyRequest.condition:type_name -> trilith.client.wire.Condition
+	50, // 12: trilith.client.wire.ModifyRequest.sequence:type_name -> trilith.client.wire.Sequence
+	5,  // 13: trilith.client.wire.ModifyResponse.before:type_name -> trilith.client.wire.Item
+	14, // 14: trilith.client.wire.Renew.lifetime:type_name -> trilith.client.wire.Lifetime
+	1,  // 15: trilith.client.wire.Renew.only:type_name -> trilith.client.wire.Renew.Only
+	51, // 16: trilith.client.wire.Lifetime.unchanged:type_name -> trilith.client.wire.Lifetime.Unchanged
+	52, // 17: trilith.client.wire.Lifetime.no_expiry:type_name -> trilith.client.wire.Lifetime.NoExpiry
+	0,  // 18: trilith.client.wire.Replace.content:type_name -> trilith.client.wire.ContentKind
+	14, // 19: trilith.client.wire.Replace.lifetime:type_name -> trilith.client.wire.Lifetime
+	5,  // 20: trilith.client.wire.ScanResponse.items:type_name -> trilith.client.wire.Item
+	22, // 21: trilith.client.wire.WatchRequest.begin:type_name -> trilith.client.wire.BeginWatch
+	23, // 22: trilith.client.wire.WatchRequest.add:type_name -> trilith.client.wire.Interest
+	25, // 23: trilith.client.wire.WatchResponse.events:type_name -> trilith.client.wire.Event
+	23, // 24: trilith.client.wire.BeginWatch.interests:type_name -> trilith.client.wire.Interest
+	24, // 25: trilith.client.wire.Interest.range:type_name -> trilith.client.wire.KeyRange
+	2,  // 26: trilith.client.wire.Event.kind:type_name -> trilith.client.wire.Event.Kind
+	5,  // 27: trilith.client.wire.Event.item:type_name -> trilith.client.wire.Item
+	5,  // 28: trilith.client.wire.Event.before:type_name -> trilith.client.wire.Item
+	28, // 29: trilith.client.wire.TxnRequest.compares:type_name -> trilith.client.wire.Compare
+	29, // 30: trilith.client.wire.TxnRequest.then:type_name -> trilith.client.wire.Operation
+	29, // 31: trilith.client.wire.TxnRequest.otherwise:type_name -> trilith.client.wire.Operation
+	50, // 32: trilith.client.wire.TxnRequest.sequence:type_name -> trilith.client.wire.Sequence
+	30, // 33: trilith.client.wire.TxnResponse.results:type_name -> trilith.client.wire.Result
+	3,  // 34: trilith.client.wire.Operation.get:type_name -> trilith.client.wire.GetRequest
+	6,  // 35: trilith.client.wire.Operation.put:type_name -> trilith.client.wire.PutRequest
+	9,  // 36: trilith.client.wire.Operation.delete:type_name -> trilith.client.wire.DeleteRequest
+	38, // 37: trilith.client.wire.Operation.exists:type_name -> trilith.client.wire.ExistsRequest
+	31, // 38: trilith.client.wire.Operation.batch:type_name -> trilith.client.wire.BatchRequest
+	26, // 39: trilith.client.wire.Operation.txn:type_name -> trilith.client.wire.TxnRequest
+	11, // 40: trilith.client.wire.Operation.modify:type_name -> trilith.client.wire.ModifyRequest
+	40, // 41: trilith.client.wire.Operation.copy:type_name -> trilith.client.wire.CopyRequest
+	4,  // 42: trilith.client.wire.Result.get:type_name -> trilith.client.wire.GetResponse
+	7,  // 43: trilith.client.wire.Result.put:type_name -> trilith.client.wire.PutResponse
+	10, // 44: trilith.client.wire.Result.delete:type_name -> trilith.client.wire.DeleteResponse
+	39, // 45: trilith.client.wire.Result.exists:type_name -> trilith.client.wire.ExistsResponse
+	32, // 46: trilith.client.wire.Result.batch:type_name -> trilith.client.wire.BatchResponse
+	27, // 47: trilith.client.wire.Result.txn:type_name -> trilith.client.wire.TxnResponse
+	12, // 48: trilith.client.wire.Result.modify:type_name -> trilith.client.wire.ModifyResponse
+	41, // 49: trilith.client.wire.Result.copy:type_name -> trilith.client.wire.CopyResponse
+	54, // 50: trilith.client.wire.Result.failure:type_name -> trilith.client.wire.Failure
+	29, // 51: trilith.client.wire.BatchRequest.operations:type_name -> trilith.client.wire.Operation
+	50, // 52: trilith.client.wire.BatchRequest.sequence:type_name -> trilith.client.wire.Sequence
+	30, // 53: trilith.client.wire.BatchResponse.results:type_name -> trilith.client.wire.Result
+	35, // 54: trilith.client.wire.QueryRequest.any_of:type_name -> trilith.client.wire.IndexValues
+	36, // 55: trilith.client.wire.QueryRequest.range:type_name -> trilith.client.wire.IndexRange
+	53, // 56: trilith.client.wire.QueryRequest.missing:type_name -> trilith.client.wire.QueryRequest.Missing
+	5,  // 57: trilith.client.wire.QueryResponse.items:type_name -> trilith.client.wire.Item
+	37, // 58: trilith.client.wire.QueryResponse.plan:type_name -> trilith.client.wire.QueryPlan
+	55, // 59: trilith.client.wire.QueryPlan.index:type_name -> trilith.client.wire.IndexSettings
+	50, // 60: trilith.client.wire.CopyRequest.sequence:type_name -> trilith.client.wire.Sequence
+	50, // 61: trilith.client.wire.CommandRequest.sequence:type_name -> trilith.client.wire.Sequence
+	44, // 62: trilith.client.wire.CommandResponse.reply:type_name -> trilith.client.wire.Reply
+	45, // 63: trilith.client.wire.Reply.array:type_name -> trilith.client.wire.ReplyArray
+	46, // 64: trilith.client.wire.Reply.map:type_name -> trilith.client.wire.ReplyMap
+	44, // 65: trilith.client.wire.ReplyArray.elements:type_name -> trilith.client.wire.Reply
+	47, // 66: trilith.client.wire.ReplyMap.pairs:type_name -> trilith.client.wire.ReplyPair
+	44, // 67: trilith.client.wire.ReplyPair.key:type_name -> trilith.client.wire.Reply
+	44, // 68: trilith.client.wire.ReplyPair.value:type_name -> trilith.client.wire.Reply
+	29, // 69: trilith.client.wire.StreamRequest.operations:type_name -> trilith.client.wire.Operation
+	30, // 70: trilith.client.wire.StreamResponse.results:type_name -> trilith.client.wire.Result
+	71, // [71:71] is the sub-list for method output_type
+	71, // [71:71] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
-func init() { file_trilith_v1_kv_proto_init() }
-func file_trilith_v1_kv_proto_init() {
-	if File_trilith_v1_kv_proto != nil {
+func init() { file_trilith_client_wire_kv_proto_init() }
+func file_trilith_client_wire_kv_proto_init() {
+	if File_trilith_client_wire_kv_proto != nil {
 		return
 	}
-	file_trilith_v1_kv_proto_msgTypes[1].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[5].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[9].OneofWrappers = []any{
-		(*Condition_Absent)(nil),
+	file_trilith_client_wire_errors_proto_init()
+	file_trilith_client_wire_table_proto_init()
+	file_trilith_client_wire_kv_proto_msgTypes[2].OneofWrappers = []any{}
+	file_trilith_client_wire_kv_proto_msgTypes[5].OneofWrappers = []any{
 		(*Condition_Exists)(nil),
 		(*Condition_Version)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[16].OneofWrappers = []any{
-		(*Lifetime_TtlMs)(nil),
-		(*Lifetime_ExpiresAtMs)(nil),
-		(*Lifetime_Unchanged)(nil),
-		(*Lifetime_NoExpiry)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[17].OneofWrappers = []any{
-		(*ModifyRequest_Replace)(nil),
-		(*ModifyRequest_Take)(nil),
-		(*ModifyRequest_Renew)(nil),
+	file_trilith_client_wire_kv_proto_msgTypes[8].OneofWrappers = []any{
 		(*ModifyRequest_Add)(nil),
 		(*ModifyRequest_AddDecimal)(nil),
-		(*ModifyRequest_Append)(nil),
-		(*ModifyRequest_Overwrite)(nil),
+		(*ModifyRequest_Renew)(nil),
 		(*ModifyRequest_MergePatch)(nil),
 		(*ModifyRequest_JsonPatch)(nil),
+		(*ModifyRequest_Append)(nil),
+		(*ModifyRequest_Overwrite)(nil),
+		(*ModifyRequest_Replace)(nil),
+		(*ModifyRequest_Take)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
+	file_trilith_client_wire_kv_proto_msgTypes[11].OneofWrappers = []any{
+		(*Lifetime_TtlMs)(nil),
+		(*Lifetime_ExpiresAtMs)(nil),
+		(*Lifetime_Unchanged_)(nil),
+		(*Lifetime_NoExpiry_)(nil),
+	}
+	file_trilith_client_wire_kv_proto_msgTypes[17].OneofWrappers = []any{
+		(*WatchRequest_Begin)(nil),
+		(*WatchRequest_Add)(nil),
+		(*WatchRequest_Remove)(nil),
+	}
+	file_trilith_client_wire_kv_proto_msgTypes[20].OneofWrappers = []any{
+		(*Interest_Key)(nil),
+		(*Interest_Prefix)(nil),
+		(*Interest_Range)(nil),
+	}
+	file_trilith_client_wire_kv_proto_msgTypes[22].OneofWrappers = []any{}
+	file_trilith_client_wire_kv_proto_msgTypes[24].OneofWrappers = []any{}
+	file_trilith_client_wire_kv_proto_msgTypes[25].OneofWrappers = []any{
+		(*Compare_Exists)(nil),
+		(*Compare_VersionEquals)(nil),
+		(*Compare_VersionBelow)(nil),
+		(*Compare_ValueEquals)(nil),
+		(*Compare_Matches)(nil),
+	}
+	file_trilith_client_wire_kv_proto_msgTypes[26].OneofWrappers = []any{
+		(*Operation_Get)(nil),
+		(*Operation_Put)(nil),
+		(*Operation_Delete)(nil),
+		(*Operation_Exists)(nil),
+		(*Operation_Batch)(nil),
+		(*Operation_Txn)(nil),
+		(*Operation_Modify)(nil),
+		(*Operation_Copy)(nil),
+	}
+	file_trilith_client_wire_kv_proto_msgTypes[27].OneofWrappers = []any{
+		(*Result_Get)(nil),
+		(*Result_Put)(nil),
+		(*Result_Delete)(nil),
+		(*Result_Exists)(nil),
+		(*Result_Batch)(nil),
+		(*Result_Txn)(nil),
+		(*Result_Modify)(nil),
+		(*Result_Copy)(nil),
+		(*Result_Failure)(nil),
+	}
+	file_trilith_client_wire_kv_proto_msgTypes[30].OneofWrappers = []any{
+		(*QueryRequest_Equals)(nil),
+		(*QueryRequest_AnyOf)(nil),
+		(*QueryRequest_Prefix)(nil),
+		(*QueryRequest_Range)(nil),
+		(*QueryRequest_Missing_)(nil),
+	}
+	file_trilith_client_wire_kv_proto_msgTypes[33].OneofWrappers = []any{}
+	file_trilith_client_wire_kv_proto_msgTypes[41].OneofWrappers = []any{
 		(*Reply_Data)(nil),
 		(*Reply_Status)(nil),
 		(*Reply_Integer)(nil),
@@ -8319,92 +4930,22 @@ func file_trilith_v1_kv_proto_init() {
 		(*Reply_Map)(nil),
 		(*Reply_Error)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[35].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[40].OneofWrappers = []any{
-		(*Operation_Get)(nil),
-		(*Operation_Put)(nil),
-		(*Operation_Delete)(nil),
-		(*Operation_Exists)(nil),
-		(*Operation_Batch)(nil),
-		(*Operation_Txn)(nil),
-		(*Operation_Modify)(nil),
-		(*Operation_Copy)(nil),
-		(*Operation_Clear)(nil),
-		(*Operation_Execute)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[41].OneofWrappers = []any{
-		(*Result_Get)(nil),
-		(*Result_Put)(nil),
-		(*Result_Delete)(nil),
-		(*Result_Exists)(nil),
-		(*Result_Batch)(nil),
-		(*Result_Txn)(nil),
-		(*Result_Failure)(nil),
-		(*Result_Modify)(nil),
-		(*Result_Copy)(nil),
-		(*Result_Clear)(nil),
-		(*Result_Execute)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[44].OneofWrappers = []any{
-		(*Compare_Absent)(nil),
-		(*Compare_Exists)(nil),
-		(*Compare_VersionEquals)(nil),
-		(*Compare_VersionBelow)(nil),
-		(*Compare_ValueEquals)(nil),
-		(*Compare_Matches)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[49].OneofWrappers = []any{
-		(*QueryRequest_Equals)(nil),
-		(*QueryRequest_In)(nil),
-		(*QueryRequest_Prefix)(nil),
-		(*QueryRequest_Range)(nil),
-		(*QueryRequest_Missing)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[51].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[54].OneofWrappers = []any{
-		(*WatchRequest_Begin)(nil),
-		(*WatchRequest_Add)(nil),
-		(*WatchRequest_Remove)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[56].OneofWrappers = []any{
-		(*Interest_Key)(nil),
-		(*Interest_Prefix)(nil),
-		(*Interest_Range)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[59].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[63].OneofWrappers = []any{
-		(*ErrorDetail_NotLeader)(nil),
-		(*ErrorDetail_WrongEpoch)(nil),
-		(*ErrorDetail_OverLimit)(nil),
-		(*ErrorDetail_OutcomeUnknown)(nil),
-		(*ErrorDetail_UnknownTable)(nil),
-		(*ErrorDetail_BadCursor)(nil),
-		(*ErrorDetail_AlreadyExists)(nil),
-		(*ErrorDetail_WrongCluster)(nil),
-		(*ErrorDetail_Compacted)(nil),
-		(*ErrorDetail_BadToken)(nil),
-		(*ErrorDetail_UniqueViolation)(nil),
-		(*ErrorDetail_IndexNotReady)(nil),
-		(*ErrorDetail_UnknownIndex)(nil),
-		(*ErrorDetail_SnapshotExpired)(nil),
-	}
-	file_trilith_v1_kv_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)),
-			NumEnums:      10,
-			NumMessages:   80,
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_client_wire_kv_proto_rawDesc), len(file_trilith_client_wire_kv_proto_rawDesc)),
+			NumEnums:      3,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_trilith_v1_kv_proto_goTypes,
-		DependencyIndexes: file_trilith_v1_kv_proto_depIdxs,
-		EnumInfos:         file_trilith_v1_kv_proto_enumTypes,
-		MessageInfos:      file_trilith_v1_kv_proto_msgTypes,
+		GoTypes:           file_trilith_client_wire_kv_proto_goTypes,
+		DependencyIndexes: file_trilith_client_wire_kv_proto_depIdxs,
+		EnumInfos:         file_trilith_client_wire_kv_proto_enumTypes,
+		MessageInfos:      file_trilith_client_wire_kv_proto_msgTypes,
 	}.Build()
-	File_trilith_v1_kv_proto = out.File
-	file_trilith_v1_kv_proto_goTypes = nil
-	file_trilith_v1_kv_proto_depIdxs = nil
+	File_trilith_client_wire_kv_proto = out.File
+	file_trilith_client_wire_kv_proto_goTypes = nil
+	file_trilith_client_wire_kv_proto_depIdxs = nil
 }

@@ -9,7 +9,7 @@
 `trilith.aio.Client` has the same calls for asyncio.
 """
 
-from ._lists import BatchResult, Matches, TxnResult, VersionBelow
+from ._lists import Matches, TxnResult, Version, VersionBelow
 from ._locks import Leader
 from ._options import Options
 from ._reasons import Limit, Reason
@@ -65,7 +65,6 @@ __all__ = [
     "AlreadyExists",
     "BadCursor",
     "BadToken",
-    "BatchResult",
     "Change",
     "Client",
     "CommandError",
@@ -109,6 +108,7 @@ __all__ = [
     "UniqueViolation",
     "UnknownTable",
     "Unsuitable",
+    "Version",
     "VersionBelow",
     "Watch",
     "WatchOptions",

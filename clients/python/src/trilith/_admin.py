@@ -13,16 +13,26 @@ IndexType = Literal["string", "number", "bool", "timestamp"]
 
 
 def create_table(
-    core: Core, deadline: float, name: str, partitions: int, default_ttl: Duration | None, json_only: bool
+    core: Core,
+    deadline: float,
+    name: str,
+    partitions: int,
+    default_ttl: Duration | None,
+    json_only: bool,
+    if_absent: bool,
 ) -> Steps[None]:
     """Creates a table, and waits until its partitions have leaders."""
     options: dict[str, Any] = {}
     if default_ttl is not None:
         options["default_ttl_ms"] = to_ms(default_ttl)
     if json_only:
-        options["values"] = {"constraint": "JSON_ONLY"}
+        options["values"] = {"constraint": "CONSTRAINT_JSON_ONLY"}
     fields = {"name": table_name(name), "partitions": partitions, "options": options, "wait": True}
-    yield from _call(core, deadline, "CreateTable", "not_idempotent", **fields)
+    try:
+        yield from _call(core, deadline, "CreateTable", "not_idempotent", **fields)
+    except errors.AlreadyExists:
+        if not if_absent:
+            raise
     core.cluster.map_is_stale()
 
 
@@ -43,7 +53,7 @@ def create_index(
     """Creates an index."""
     if type not in get_args(IndexType):
         raise errors.InvalidArgument('the type of an index must be "string", "number", "bool" or "timestamp"')
-    index = {"name": name, "path": path, "type": type.upper(), "unique": unique}
+    index = {"name": name, "path": path, "type": f"INDEX_TYPE_{type.upper()}", "unique": unique}
     yield from _call(core, deadline, "AlterTable", "idempotent", name=table or "default", add_indexes=[index])
 
 

@@ -130,7 +130,10 @@ class Core:
         request = operation._request()
         request.table = table
         attempts = Attempts(self, effect_of(operation._is_write), deadline, table, to_bytes(operation.key))
-        response = yield from attempts.send(METHODS[operation._name], request)
+        try:
+            response = yield from attempts.send(METHODS[operation._name], request)
+        except errors.ConditionNotMet as error:
+            return operation._not_applied(error.current_version)
         return operation._result(response)
 
 
@@ -175,12 +178,12 @@ class Attempts:
             while True:
                 node = yield from self.next_node()
                 if ticket is not None:
-                    retry = request.retry
-                    retry.client = ticket.session.client
-                    retry.sequence = ticket.sequence
-                    retry.lowest_unacknowledged = sequences.lowest_unacknowledged(ticket.session)
-                    retry.attempt = self.history.ambiguous
-                    retry.age_ms = int((time.monotonic() - self._started) * 1000)
+                    sequence = request.sequence
+                    sequence.client_id = ticket.session.client
+                    sequence.number = ticket.sequence
+                    sequence.lowest_unacknowledged = sequences.lowest_unacknowledged(ticket.session)
+                    sequence.attempt = self.history.ambiguous
+                    sequence.age_ms = int((time.monotonic() - self._started) * 1000)
                 outcome = yield from self._throttled(Send(node, method, request, self.timeout()))
                 failure = outcome if isinstance(outcome, Failure) else None
                 if failure is None and failure_in is not None:

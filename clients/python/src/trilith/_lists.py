@@ -4,18 +4,20 @@ import operator
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 from . import _wire, errors
 from ._core import BATCH, METHODS, Attempts, Core, Steps, effect_of
 from ._retry import Failure, History, final_error
 from ._streams import scan
-from .operations import Condition, Data, Delete, Operation, condition_fields, to_bytes
+from .operations import Data, Delete, Operation, to_bytes
 
 # The node's limit for the operations in a batch. That for the size is higher, but one request should
 # not delay the others on its connection for long.
 _MAX_OPERATIONS = 1000
 _MAX_BYTES = 4 * 1024 * 1024
+# The highest limit that nodes allow for the keys and values in a response.
+_MAX_READ_BYTES = 16 * 1024 * 1024
 
 _BatchRequest = _wire.message("BatchRequest")
 _Compare = _wire.message("Compare")
@@ -33,29 +35,23 @@ class Matches:
 
 
 @dataclass(frozen=True)
+class Version:
+    """A condition of a transaction: the key has this version. 0: it does not exist."""
+
+    version: int
+
+
+@dataclass(frozen=True)
 class VersionBelow:
-    """A condition of a transaction: the version of the key is lower than this one."""
+    """A condition of a transaction: the version of the key is lower than this one, or the key is absent."""
 
     version: int
 
 
 Operations = Sequence[Operation[Any]]
 # What a transaction requires of a key. Bytes are its value.
-Comparison = Condition | bytes | Matches | VersionBelow
+Comparison = Literal["absent", "exists"] | bytes | Matches | Version | VersionBelow
 Conditions = Sequence[tuple[Data, Comparison]]
-
-
-@dataclass(frozen=True)
-class BatchResult:
-    """The result of a batch."""
-
-    # False if the batch was atomic and a condition did not hold. Nothing was written then.
-    applied: bool
-    # One result for each operation, in their order.
-    results: list[Any]
-
-    def __bool__(self) -> bool:
-        return self.applied
 
 
 @dataclass(frozen=True)
@@ -70,7 +66,7 @@ class TxnResult:
         return self.succeeded
 
 
-def batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[BatchResult]:
+def batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[list[Any]]:
     """Runs independent operations. Errors are results."""
     operations = list(operations)
     ends = time.monotonic() + deadline
@@ -90,17 +86,19 @@ def batch(core: Core, table: str, operations: Operations, deadline: float) -> St
                 if did_not_fit and to_bytes(operation.key) not in written:
                     missing.append((index, operation))
         pending = missing if len(missing) < len(pending) else []
-    return BatchResult(True, results)
+    return results
 
 
-def atomic_batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[BatchResult]:
+def atomic_batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[list[Any]]:
     """Runs all operations or none."""
     operations = list(operations)
     if any(operation._name == "txn" for operation in operations):
         raise errors.InvalidArgument("an atomic batch cannot have an add with a TTL: use a transaction")
-    request = _BatchRequest(table=table, operations=_wire_list(operations), atomic=True)
+    request = _BatchRequest(
+        table=table, operations=_wire_list(operations), atomic=True, max_read_bytes=_MAX_READ_BYTES
+    )
     response = yield from _attempts(core, table, operations, deadline).send(BATCH, request)
-    return BatchResult(response.applied, list(_results(operations, response, History())))
+    return list(_results(operations, response, History()))
 
 
 def txn(
@@ -119,6 +117,7 @@ def txn(
         compares=[_compare(to_bytes(key), condition) for key, condition in when],
         then=_wire_list(then),
         otherwise=_wire_list(otherwise),
+        max_read_bytes=_MAX_READ_BYTES,
     )
     operations = [*then, *otherwise]
     key = to_bytes(when[0][0]) if when else None
@@ -135,24 +134,24 @@ def delete_prefix(core: Core, table: str, prefix: Data, deadline: float) -> Step
     deleted = 0
     try:
         while (items := (yield from pages.next())) is not None:
-            result = yield from batch(core, table, [Delete(item.key) for item in items], deadline)
-            deleted += sum(each.deleted for each in checked(result).results)
+            results = yield from batch(core, table, [Delete(item.key) for item in items], deadline)
+            deleted += sum(each.deleted for each in checked(results))
     finally:
         pages.close()
     return deleted
 
 
-def checked(result: BatchResult) -> BatchResult:
+def checked(results: list[Any]) -> list[Any]:
     """Raises the first error among the results."""
-    for each in result.results:
+    for each in results:
         if isinstance(each, errors.Error):
             raise each
-    return result
+    return results
 
 
 def _request(core: Core, table: str, operations: Operations, deadline: float) -> Steps[list[Any]]:
     """Runs one request of an independent batch."""
-    request = _BatchRequest(table=table, operations=_wire_list(operations))
+    request = _BatchRequest(table=table, operations=_wire_list(operations), max_read_bytes=_MAX_READ_BYTES)
     attempts = _attempts(core, table, operations, deadline)
     try:
         response = yield from attempts.send(BATCH, request, _common_failure)
@@ -203,13 +202,16 @@ def _wire_list(operations: Operations) -> list[Any]:
 
 
 def _results(operations: Operations, response: Any, history: History) -> Iterator[Any]:
-    """The results in a response. An atomic batch can end before its last operation."""
-    for operation, result in zip(operations, response.results, strict=False):
+    """The results in a response. Only a batch that is not atomic has failures."""
+    for operation, result in zip(operations, response.results, strict=True):
         kind = result.WhichOneof("result")
         if kind != "failure":
             yield operation._result(getattr(result, kind))
             continue
         failure = Failure.from_wire(result.failure)
+        if failure.reason == "CONDITION_NOT_MET":
+            yield operation._not_applied(failure.detail.condition_not_met.current_version)
+            continue
         own = History(ambiguous=history.ambiguous + failure.is_ambiguous)
         yield final_error(effect_of(operation._is_write), own, failure)
 
@@ -232,8 +234,17 @@ def _split(operations: list[tuple[int, Operation[Any]]]) -> Iterator[list[tuple[
 def _compare(key: bytes, condition: Comparison) -> Any:
     if isinstance(condition, Matches):
         return _Compare(key=key, matches=to_bytes(condition.filter))
+    if isinstance(condition, Version):
+        return _Compare(key=key, version_equals=operator.index(condition.version))
     if isinstance(condition, VersionBelow):
         return _Compare(key=key, version_below=operator.index(condition.version))
     if isinstance(condition, bytes):
         return _Compare(key=key, value_equals=condition)
-    return _Compare(key=key, **condition_fields(condition, "version_equals"))
+    if condition in ("absent", "exists"):
+        return _Compare(key=key, exists=condition == "exists")
+    # A number could mean the value or the version, and text could be a misspelt condition.
+    raise TypeError(
+        f"a transaction cannot compare a key with this {type(condition).__name__}: "
+        'give a value as bytes, such as b"5" or text.encode(), a version as trilith.Version(5) or '
+        'trilith.VersionBelow(5), a filter as trilith.Matches("$ >= 5"), or "absent" or "exists"'
+    )

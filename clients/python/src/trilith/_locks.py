@@ -8,11 +8,14 @@ from typing import Any
 
 from . import _wire, errors
 from ._core import METHODS, Attempts, Core, Sleep, Steps
+from ._lists import Version
 from ._retry import backoff
 from ._slot import slot
 from ._streams import Changes
 from .operations import Data, Delete, Duration, Get, Put, to_bytes, to_ms, to_seconds
 
+# It is JSON, because a table may allow nothing else.
+DEFAULT_VALUE = b"{}"
 # Times are in seconds.
 DEFAULT_TTL = 10.0
 _MIN_TTL = 1.0
@@ -127,7 +130,11 @@ class LockState:
         request = _ModifyRequest(
             table=self._table, key=self.key, renew=renew, condition={"version": self.token}
         )
-        return bool((yield from attempts.send(METHODS["modify"], request)).applied)
+        try:
+            yield from attempts.send(METHODS["modify"], request)
+        except errors.ConditionNotMet:
+            return False
+        return True
 
 
 def acquire(
@@ -160,9 +167,9 @@ class BaseLock:
         return self._state.is_held
 
     @property
-    def guard(self) -> tuple[bytes, int]:
+    def guard(self) -> tuple[bytes, Version]:
         """The condition "this lock is still held", for a transaction in the lock's table and slot."""
-        return (self._state.key, self._state.token)
+        return (self._state.key, Version(self._state.token))
 
 
 @dataclass(frozen=True)

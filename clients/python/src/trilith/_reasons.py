@@ -129,7 +129,7 @@ ROWS: dict[int, tuple[Reason, str, str]] = {
     17: ("INDEX_NOT_READY", "REJECTED", "FailedPrecondition"),
     18: ("SNAPSHOT_EXPIRED", "REJECTED", "SnapshotExpired"),
     19: ("COMPACTED", "INVALID", "Compacted"),
-    20: ("CONDITION_NOT_MET", "REJECTED", "ConditionNotMet"),
+    20: ("CONDITION_NOT_MET", "INVALID", "ConditionNotMet"),
     21: ("UNIQUE_VIOLATION", "REJECTED", "UniqueViolation"),
     22: ("VIOLATES_CONSTRAINT", "REJECTED", "Unsuitable"),
     23: ("WRONG_TYPE", "REJECTED", "WrongType"),

@@ -111,7 +111,7 @@ class Failure:
 
     @property
     def operation(self) -> str | None:
-        """The operation at which a transaction was rolled back."""
+        """The operation at which a transaction or an atomic batch was rolled back."""
         return None if self.detail is None else self.detail.failed_operation or None
 
     @property
@@ -156,6 +156,8 @@ class Failure:
             return errors.OverLimit(message, LIMITS.get(over.what, "UNSPECIFIED"), over.limit, over.actual)
         if self.reason == "UNKNOWN_TABLE":
             return errors.UnknownTable(message, detail.unknown_table.table)
+        if self.reason == "CONDITION_NOT_MET":
+            return errors.ConditionNotMet(message, detail.condition_not_met.current_version)
         if self.reason == "UNIQUE_VIOLATION":
             clash = detail.unique_violation
             return errors.UniqueViolation(message, clash.index, clash.key)

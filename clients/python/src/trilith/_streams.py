@@ -24,8 +24,8 @@ _QueryRequest = _wire.message("QueryRequest")
 _BeginWatch = _wire.message("BeginWatch")
 _Interest = _wire.message("Interest")
 _WatchRequest = _wire.message("WatchRequest")
-_EVENT_KINDS: tuple[Literal["put", "delete", "expire", "clear", "item"], ...]
-_EVENT_KINDS = ("put", "delete", "expire", "clear", "item")
+_EVENT_KINDS: dict[int, Literal["put", "delete", "expire", "clear", "item"]]
+_EVENT_KINDS = {1: "put", 2: "delete", 3: "expire", 4: "clear", 5: "item"}
 
 
 class PageOptions(TypedDict, total=False):
@@ -139,12 +139,12 @@ def query(
     **options: Any,
 ) -> "Pages":
     """The pages of a query."""
-    which = {
+    which: dict[str, Any] = {
         "equals": equals,
-        "in": None if one_of is None else {"values": to_texts(one_of)},
+        "any_of": None if one_of is None else {"values": to_texts(one_of)},
         "prefix": prefix,
-        "range": None if start is None and end is None else {"from": start, "to": end},
-        "missing": missing or None,
+        "range": None if start is None and end is None else {"start": start, "end": end},
+        "missing": {} if missing else None,
     }
     if sum(each is not None for each in which.values()) > 1:
         raise TypeError("give only one of `equals`, `one_of`, `prefix`, `missing`, or `start` and `end`")

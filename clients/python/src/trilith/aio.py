@@ -14,8 +14,8 @@ from ._admin import IndexType
 from ._command import Argument, command
 from ._connections import Connection, Connections
 from ._core import Read, Send, Sleep, Step, Steps
-from ._lists import BatchResult, Conditions, Operations, TxnResult
-from ._locks import DEFAULT_TTL, BaseLock, Leader, LockState, Observer
+from ._lists import Conditions, Operations, TxnResult
+from ._locks import DEFAULT_TTL, DEFAULT_VALUE, BaseLock, Leader, LockState, Observer
 from ._options import Options, Settings, table_name
 from ._streams import Change, Changes, Page, Pages, QueryCondition, QueryOptions, ScanOptions, WatchOptions
 from .operations import (
@@ -151,11 +151,11 @@ class Table:
 
     async def batch(
         self, operations: Operations, *, atomic: bool = False, return_exceptions: bool = False
-    ) -> BatchResult:
-        """Runs many operations in few requests."""
+    ) -> list[Any]:
+        """Runs many operations in few requests, and returns a result for each."""
         run = _lists.atomic_batch if atomic else _lists.batch
-        result = await self._io.run(run(self._io.core, self.name, operations, self._deadline))
-        return result if return_exceptions else _lists.checked(result)
+        results = await self._io.run(run(self._io.core, self.name, operations, self._deadline))
+        return results if return_exceptions else _lists.checked(results)
 
     async def txn(self, when: Conditions, then: Operations = (), otherwise: Operations = ()) -> TxnResult:
         """Runs `then` if all conditions hold, else `otherwise`, atomically."""
@@ -193,14 +193,14 @@ class Table:
         """Watches changes as they happen."""
         return Watch(self._io, Changes(self._io.core, self.name, self._deadline, **options))
 
-    async def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = b"") -> "Lock":
+    async def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE) -> "Lock":
         """Waits for a lock, also during an outage: `async with await table.lock(name) as lock`."""
         lock = await self.try_lock(name, ttl=ttl, value=value, wait=math.inf)
         assert lock is not None, "the wait has no end"
         return lock
 
     async def try_lock(
-        self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = b"", wait: Duration = 0
+        self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE, wait: Duration = 0
     ) -> "Lock | None":
         """Acquires a lock, or returns None if another client still holds it after the time to `wait`."""
         state = await self._io.run(
@@ -366,11 +366,19 @@ class Client(Table):
         return Table(self._io, table_name(name), self._deadline if deadline is None else to_seconds(deadline))
 
     async def create_table(
-        self, name: str, *, partitions: int = 0, default_ttl: Duration | None = None, json_only: bool = False
+        self,
+        name: str,
+        *,
+        partitions: int = 0,
+        default_ttl: Duration | None = None,
+        json_only: bool = False,
+        if_absent: bool = False,
     ) -> Table:
         """Creates a table, and returns it when it is ready."""
         await self._io.run(
-            _admin.create_table(self._io.core, self._deadline, name, partitions, default_ttl, json_only)
+            _admin.create_table(
+                self._io.core, self._deadline, name, partitions, default_ttl, json_only, if_absent
+            )
         )
         return self.table(name)
 

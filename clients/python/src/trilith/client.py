@@ -12,8 +12,8 @@ from . import _admin, _lists, _locks, _streams
 from ._admin import IndexType
 from ._blocking import Io
 from ._command import Argument, command
-from ._lists import BatchResult, Conditions, Operations, TxnResult
-from ._locks import DEFAULT_TTL, BaseLock, Leader, LockState, Observer
+from ._lists import Conditions, Operations, TxnResult
+from ._locks import DEFAULT_TTL, DEFAULT_VALUE, BaseLock, Leader, LockState, Observer
 from ._options import Options, Settings, table_name
 from ._streams import Change, Changes, Page, Pages, QueryCondition, QueryOptions, ScanOptions, WatchOptions
 from .operations import (
@@ -119,23 +119,23 @@ class Table:
 
     def batch(
         self, operations: Operations, *, atomic: bool = False, return_exceptions: bool = False
-    ) -> BatchResult:
-        """Runs many operations in few requests.
+    ) -> list[Any]:
+        """Runs many operations in few requests, and returns a result for each.
 
-        With `atomic`, all keys must be in one slot, unless the table allows any keys. If a condition
-        does not hold, nothing is written and the result is false. Otherwise the operations are
-        independent, and the list may have any length. If some fail, the first error is raised. With
-        `return_exceptions`, errors are results.
+        With `atomic`, all keys must be in one slot, unless the table allows any keys. If an operation fails
+        or its condition does not hold, nothing is applied, and the error that is raised names the
+        `operation`. Otherwise the operations are independent, and the list may have any length. If some of
+        them fail, the first error is raised. With `return_exceptions`, their errors are results.
         """
         run = _lists.atomic_batch if atomic else _lists.batch
-        result = self._io.run(run(self._io.core, self.name, operations, self._deadline))
-        return result if return_exceptions else _lists.checked(result)
+        results = self._io.run(run(self._io.core, self.name, operations, self._deadline))
+        return results if return_exceptions else _lists.checked(results)
 
     def txn(self, when: Conditions, then: Operations = (), otherwise: Operations = ()) -> TxnResult:
         """Runs `then` if all conditions hold, else `otherwise`, atomically.
 
         All keys must be in one slot, unless the table allows any keys. A condition is a pair of a key
-        and `"absent"`, `"exists"`, a version, the value as bytes, `Matches` or `VersionBelow`. The `guard`
+        and `"absent"`, `"exists"`, the value as bytes, `Version`, `VersionBelow` or `Matches`. The `guard`
         of a lock is one too. If an operation fails or its own condition does not hold, nothing is applied,
         and the error names the `operation`.
         """
@@ -193,7 +193,7 @@ class Table:
         """
         return Watch(self._io, Changes(self._io.core, self.name, self._deadline, **options))
 
-    def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = b"") -> "Lock":
+    def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE) -> "Lock":
         """Waits for a lock, also during an outage.
 
             with table.lock("{report}/lock") as lock:
@@ -207,7 +207,7 @@ class Table:
         return lock
 
     def try_lock(
-        self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = b"", wait: Duration = 0
+        self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE, wait: Duration = 0
     ) -> "Lock | None":
         """Acquires a lock, or returns None if another client still holds it after the time to `wait`.
 
@@ -379,15 +379,24 @@ class Client(Table):
         return Table(self._io, table_name(name), self._deadline if deadline is None else to_seconds(deadline))
 
     def create_table(
-        self, name: str, *, partitions: int = 0, default_ttl: Duration | None = None, json_only: bool = False
+        self,
+        name: str,
+        *,
+        partitions: int = 0,
+        default_ttl: Duration | None = None,
+        json_only: bool = False,
+        if_absent: bool = False,
     ) -> Table:
         """Creates a table, and returns it when it is ready.
 
         `partitions` is their number at first (default: one). With `json_only`, all values must be JSON. If
-        the table exists, `AlreadyExists` is raised.
+        the table exists, `AlreadyExists` is raised. With `if_absent` it is returned instead, and its options
+        do not change.
         """
         self._io.run(
-            _admin.create_table(self._io.core, self._deadline, name, partitions, default_ttl, json_only)
+            _admin.create_table(
+                self._io.core, self._deadline, name, partitions, default_ttl, json_only, if_absent
+            )
         )
         return self.table(name)
 

@@ -42,11 +42,14 @@ class _Touch(Operation[bool]):
         self._ttl = ttl
 
     def _request(self) -> Any:
-        lasts = _Lifetime(no_expiry=True) if self._ttl is None else _Lifetime(ttl_ms=to_ms(self._ttl))
+        lasts = _Lifetime(no_expiry={}) if self._ttl is None else _Lifetime(ttl_ms=to_ms(self._ttl))
         return _ModifyRequest(key=to_bytes(self.key), renew=_Renew(lifetime=lasts))
 
     def _result(self, response: Any) -> bool:
-        return bool(response.applied)
+        return True
+
+    def _not_applied(self, version: int) -> bool:
+        return False
 
 
 class Cache(BaseCache):
@@ -97,7 +100,7 @@ class Cache(BaseCache):
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """The values of the keys that exist."""
         names = list(keys)
-        items = self._table.batch([Get(self._key(name, version)) for name in names]).results
+        items = self._table.batch([Get(self._key(name, version)) for name in names])
         return {name: _decode(item.value) for name, item in zip(names, items, strict=True) if item}
 
     def set_many(

@@ -11,7 +11,8 @@ class Error(Exception):
 
     # Such as `DISK_FULL`. None: the error is not from a node, or this client does not know its reason.
     reason: Reason | None = None
-    # The operation at which a transaction was rolled back, such as `then[1]` or `otherwise[0]`.
+    # The operation at which a transaction or an atomic batch was rolled back, such as `then[1]`,
+    # `otherwise[0]` or `operations[2]`.
     operation: str | None = None
 
     def __str__(self) -> str:
@@ -67,7 +68,12 @@ class UniqueViolation(Error):
 
 
 class ConditionNotMet(Error):
-    """The condition of an operation in a transaction does not hold. Nothing was done."""
+    """The condition of an operation in a transaction or an atomic batch does not hold. Nothing was done."""
+
+    def __init__(self, message: str, current_version: int) -> None:
+        super().__init__(message, current_version)
+        # The version of the operation's key. 0: it does not exist.
+        self.current_version = current_version
 
 
 class CommandError(Error):

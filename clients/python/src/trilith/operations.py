@@ -46,6 +46,11 @@ class Item:
     # The number of elements of a collection, or the length of a value that was left out.
     size: int = 0
 
+    @property
+    def text(self) -> str:
+        """The value, decoded as UTF-8."""
+        return self.value.decode()
+
     def json(self) -> Any:
         """The value, decoded as JSON."""
         return json.loads(self.value)
@@ -112,6 +117,10 @@ class Operation(ABC, Generic[Result_co]):
     def _result(self, response: Any) -> Result_co:
         """The result in a response."""
 
+    def _not_applied(self, version: int) -> Result_co:
+        """The result if the condition does not hold. `version` is that of the key."""
+        raise errors.Internal("the node has reported a failed condition for a read")
+
     def _in_list(self) -> Any:
         """The operation for a batch or a transaction."""
         return _Operation(**{self._name: self._request()})
@@ -176,7 +185,10 @@ class Put(Operation[Written]):
         )
 
     def _result(self, response: Any) -> Written:
-        return Written(response.applied, response.version)
+        return Written(True, response.version)
+
+    def _not_applied(self, version: int) -> Written:
+        return Written(False, version)
 
 
 class PutJson(Put):
@@ -200,7 +212,10 @@ class Delete(Operation[Deleted]):
         return _DeleteRequest(key=to_bytes(self.key), condition=_condition(self.condition))
 
     def _result(self, response: Any) -> Deleted:
-        return Deleted(response.deleted, response.version)
+        return Deleted(response.deleted, 0)
+
+    def _not_applied(self, version: int) -> Deleted:
+        return Deleted(False, version)
 
 
 @dataclass(frozen=True)
@@ -228,7 +243,7 @@ class Add(Operation[Added]):
             raise errors.InvalidArgument("an add cannot have both a TTL and a condition")
         create = Put(key, b"%d" % self.by, self.ttl)._in_list()
         return _TxnRequest(
-            compares=[{"key": key, "absent": True}], then=[create], otherwise=[{"modify": add}]
+            compares=[{"key": key, "exists": False}], then=[create], otherwise=[{"modify": add}]
         )
 
     def _result(self, response: Any) -> Added:
@@ -236,7 +251,10 @@ class Add(Operation[Added]):
             if response.succeeded:
                 return Added(True, self.by, response.results[0].put.version)
             response = response.results[0].modify
-        return Added(response.applied, response.number, response.version)
+        return Added(True, response.number, response.version)
+
+    def _not_applied(self, version: int) -> Added:
+        return Added(False, 0, version)
 
 
 @dataclass(frozen=True)
@@ -264,7 +282,10 @@ class Patch(Operation[Written]):
         )
 
     def _result(self, response: Any) -> Written:
-        return Written(response.applied, response.version)
+        return Written(True, response.version)
+
+    def _not_applied(self, version: int) -> Written:
+        return Written(False, version)
 
 
 def to_bytes(text: Data) -> bytes:
@@ -305,17 +326,14 @@ def to_ms(duration: Duration | None) -> int:
     return max(1, round(seconds * 1000))
 
 
-def condition_fields(condition: Condition, version_field: str) -> dict[str, Any]:
-    """The fields of a condition in a protocol message."""
-    if _is_integer(condition):
-        return {version_field: condition}
-    if condition not in ("absent", "exists"):
-        raise TypeError('a condition must be "absent", "exists" or a version')
-    return {str(condition): True}
-
-
 def _condition(condition: Condition | None) -> Any:
-    return None if condition is None else _Condition(**condition_fields(condition, "version"))
+    if condition is None:
+        return None
+    if _is_integer(condition):
+        return _Condition(version=condition)
+    if condition not in ("absent", "exists"):
+        raise TypeError('a condition must be "absent", "exists" or a version as int')
+    return _Condition(exists=condition == "exists")
 
 
 def _to_json(value: Any) -> str:

@@ -176,7 +176,7 @@ mod tests {
     }
 
     fn written(version: u64) -> ResultKind {
-        ResultKind::Put(PutResponse { applied: true, version })
+        ResultKind::Put(PutResponse { version })
     }
 
     fn got(value: Option<&'static str>) -> ResultKind {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     fn deleted() -> ResultKind {
-        ResultKind::Delete(DeleteResponse { deleted: true, version: 0 })
+        ResultKind::Delete(DeleteResponse { deleted: true })
     }
 
     fn full() -> ResultKind {

@@ -22,9 +22,9 @@ async fn a_redirect_is_followed_at_once() {
     cluster.nodes[0].script([Step::not_leader(Some(&cluster.nodes[1]))]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
     assert!(table.put("k", "v", plain()).await.unwrap().applied);
-    let retry = &cluster.nodes[1].retries()[0];
-    assert_eq!((retry.attempt, retry.sequence), (0, 1), "the first attempt was certainly not applied");
-    assert_eq!(retry.client.len(), 16);
+    let retry = &cluster.nodes[1].sequences()[0];
+    assert_eq!((retry.attempt, retry.number), (0, 1), "the first attempt was certainly not applied");
+    assert_eq!(retry.client_id.len(), 16);
     assert!(matches!(cluster.nodes[1].timeouts()[..], [Some(_)]), "the call contains its deadline");
     assert_eq!(table.get("k").await.unwrap().unwrap().value, "v");
 }
@@ -38,9 +38,9 @@ async fn a_write_whose_response_was_lost_is_applied_once() {
     let put = table.put("k", "v", plain()).await.unwrap();
     assert_eq!((put.applied, put.version), (true, 1));
     assert_eq!(cluster.store.applied(), 1);
-    let sent: Vec<_> = cluster.nodes[0].retries().iter().map(|r| (r.sequence, r.attempt)).collect();
+    let sent: Vec<_> = cluster.nodes[0].sequences().iter().map(|r| (r.number, r.attempt)).collect();
     assert_eq!(sent, [(1, 0), (1, 1), (1, 2)]);
-    let ages: Vec<_> = cluster.nodes[0].retries().iter().map(|r| r.age_ms).collect();
+    let ages: Vec<_> = cluster.nodes[0].sequences().iter().map(|r| r.age_ms).collect();
     assert!(ages.is_sorted() && ages[2] > 0, "{ages:?}");
 }
 
@@ -94,7 +94,7 @@ async fn a_retry_waits_as_long_as_the_node_asks() {
     let started = Instant::now();
     table.put("k", "v", plain()).await.unwrap();
     assert!(started.elapsed() >= Duration::from_millis(150));
-    assert_eq!(cluster.nodes[0].retries()[1].attempt, 0);
+    assert_eq!(cluster.nodes[0].sequences()[1].attempt, 0);
 }
 
 #[tokio::test]

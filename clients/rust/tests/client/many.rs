@@ -28,17 +28,17 @@ async fn a_batch_of_any_length_keeps_its_order() {
     operations.push(Operation::get("k2399"));
     operations.push(Operation::exists("nothing"));
     operations.push(Operation::delete("k0", None));
-    let outcome = table.batch(operations).await;
-    assert_eq!(outcome.results.len(), 2403);
-    for (n, result) in outcome.results[..2400].iter().enumerate() {
+    let results = table.batch(operations).await;
+    assert_eq!(results.len(), 2403);
+    for (n, result) in results[..2400].iter().enumerate() {
         assert!(
             matches!(result, Ok(OperationResult::Put(put)) if put.version == n as u64 + 1),
             "{n}: {result:?}"
         );
     }
-    assert!(matches!(&outcome.results[2400], Ok(OperationResult::Get(Some(item))) if item.version == 2400));
-    assert_eq!(outcome.results[2401], Ok(OperationResult::Exists(false)));
-    assert!(matches!(&outcome.results[2402], Ok(OperationResult::Delete(deleted)) if deleted.deleted));
+    assert!(matches!(&results[2400], Ok(OperationResult::Get(Some(item))) if item.version == 2400));
+    assert_eq!(results[2401], Ok(OperationResult::Exists(false)));
+    assert!(matches!(&results[2402], Ok(OperationResult::Delete(deleted)) if deleted.deleted));
     assert_eq!(
         cluster.store.applied(),
         2401,
@@ -59,11 +59,8 @@ async fn a_failed_batch_has_an_error_for_each_operation() {
     let failure = failure::over_limit(Limit::KeyBytes, 4096, 5000);
     cluster.nodes[0].script([Step::Reject(failure)]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
-    let outcome = table.batch(vec![put("a".into()), put("b".into())]).await;
-    assert!(
-        outcome.results.iter().all(|result| matches!(result, Err(Error::OverLimit { .. }))),
-        "{outcome:?}"
-    );
+    let results = table.batch(vec![put("a".into()), put("b".into())]).await;
+    assert!(results.iter().all(|result| matches!(result, Err(Error::OverLimit { .. }))), "{results:?}");
 }
 
 #[tokio::test]

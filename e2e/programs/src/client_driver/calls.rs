@@ -81,6 +81,8 @@ pub enum Call {
         default_ttl_ms: Option<u64>,
         #[serde(default)]
         json_only: bool,
+        #[serde(default)]
+        if_absent: bool,
     },
     ListTables,
     DeleteTable,
@@ -201,7 +203,7 @@ pub struct Acquire {
     pub key: JsonBytes,
     pub handle: String,
     ttl_ms: Option<u64>,
-    value: JsonBytes,
+    value: Option<JsonBytes>,
     pub wait_ms: Option<u64>,
 }
 
@@ -412,8 +414,9 @@ impl Watch {
 
 impl Acquire {
     pub fn options(&self) -> LockOptions {
-        let ttl = duration(self.ttl_ms).unwrap_or(LockOptions::default().ttl);
-        LockOptions { ttl, value: self.value.0.clone() }
+        let default = LockOptions::default();
+        let value = self.value.as_ref().map_or(default.value, |value| value.0.clone());
+        LockOptions { ttl: duration(self.ttl_ms).unwrap_or(default.ttl), value }
     }
 }
 

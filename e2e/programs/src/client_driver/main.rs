@@ -124,11 +124,11 @@ impl Driver {
                 let operations =
                     operations.into_iter().map(Call::into_operation).collect::<Result<Vec<_>>>()?;
                 let batch = if atomic {
-                    table.batch_atomic(operations).await?
+                    table.batch_atomic(operations).await?.into_iter().map(Ok).collect()
                 } else {
                     table.batch(operations).await
                 };
-                json!({ "applied": batch.applied, "results": results::operations(batch.results) })
+                json!({ "results": results::operations(batch) })
             }
             Call::Txn { r#if, then, r#else } => {
                 let txn = self.txn(r#if, then, r#else)?;
@@ -194,8 +194,9 @@ impl Driver {
             }
             Call::Leader { key } => results::leader(table.election(key.0).leader().await?),
             Call::Observe { key, events } => observe(table, key, events, id).await?,
-            Call::CreateTable { partitions, default_ttl_ms, json_only } => {
-                let options = TableOptions { partitions, default_ttl: duration(default_ttl_ms), json_only };
+            Call::CreateTable { partitions, default_ttl_ms, json_only, if_absent } => {
+                let options =
+                    TableOptions { partitions, default_ttl: duration(default_ttl_ms), json_only, if_absent };
                 self.client.create_table(table.name(), options).await.map(|_| Value::Null)?
             }
             Call::ListTables => self.client.list_tables().await?.into(),

@@ -82,7 +82,7 @@ pub fn leader(leader: Option<Leader>) -> Value {
 }
 
 fn event(event: Event) -> Value {
-    let kind = event.kind().as_str_name().to_lowercase();
+    let kind = event.kind().name();
     if event.kind() == EventKind::Clear {
         return json!({ "kind": kind, "first_slot": event.first_slot, "last_slot": event.last_slot });
     }
@@ -106,7 +106,7 @@ fn name(error: &Error) -> &'static str {
         Error::OverLimit { .. } => "OverLimit",
         Error::UnknownTable(_) => "UnknownTable",
         Error::RolledBack { cause, .. } => name(cause),
-        Error::ConditionNotMet => "ConditionNotMet",
+        Error::ConditionNotMet { .. } => "ConditionNotMet",
         Error::Command { .. } => "Command",
         Error::CrossSlot => "CrossSlot",
         Error::BadCursor(_) => "BadCursor",

@@ -190,7 +190,7 @@ async fn back_up(admin: &Admin) -> anyhow::Result<()> {
     let started = admin.start_backup(StartBackupRequest {}).await?;
     let request = GetJobRequest { id: started.job.context("the response has no job")?.id };
     let failure = until_every("the backup ends", JOB_TIMEOUT, POLL_INTERVAL, async || {
-        let response = admin.get_job(request.clone()).await?;
+        let response = admin.get_job(request.clone()).await?.status.unwrap_or_default();
         let job = response.job.context("the response has no job")?;
         ensure!(job.ended_ms != 0, "it is running: {}", response.problem);
         Ok(job.failure)

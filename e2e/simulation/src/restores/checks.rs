@@ -112,7 +112,7 @@ impl Scenario {
         let source = Some(BackupSource { cluster_name: BACKUP_NAME.to_owned(), ..BackupSource::default() });
         let request = RestoreClusterRequest { source, to: String::new() };
         let mut job = match self.admin().restore_cluster(request).await {
-            Ok(job) => job,
+            Ok(started) => started.job.unwrap_or_default(),
             // The operator starts an empty cluster then.
             Err(Error::NotFound(_)) => BackupJob::default(),
             Err(error) => {
@@ -123,7 +123,12 @@ impl Scenario {
         };
         if !job.id.is_empty() {
             job = until_every("the restore ends", TIMEOUT, POLL_INTERVAL, async || {
-                let progress = self.admin().get_job(GetJobRequest { id: job.id.clone() }).await?;
+                let progress = self
+                    .admin()
+                    .get_job(GetJobRequest { id: job.id.clone() })
+                    .await?
+                    .status
+                    .unwrap_or_default();
                 progress.job.filter(|job| job.ended_ms != 0).context(progress.problem)
             })
             .await?;

@@ -228,6 +228,6 @@ async fn digest(table: &Table, key: &str, item: &Item) -> anyhow::Result<Digest>
     };
     let mut hasher = DefaultHasher::new();
     format!("{reply:?}").hash(&mut hasher);
-    let content = item.content().as_str_name().to_owned();
+    let content = item.content().name().to_uppercase();
     Ok(Digest { content, expires: item.ttl_ms.is_some(), elements, hash: hasher.finish() })
 }

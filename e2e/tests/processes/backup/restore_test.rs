@@ -88,5 +88,5 @@ async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()>
 
 async fn start_test(admin: &Admin, backup: &str) -> anyhow::Result<String> {
     let source = Some(BackupSource { backup: backup.to_owned(), ..BackupSource::default() });
-    Ok(admin.test_backup(TestBackupRequest { source }).await?.id)
+    Ok(admin.test_backup(TestBackupRequest { source }).await?.job.unwrap_or_default().id)
 }

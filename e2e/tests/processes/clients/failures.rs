@@ -79,8 +79,11 @@ async fn requests(language: &Language) -> anyhow::Result<Vec<OperationKind>> {
     driver.finish().await?;
     ensure!(node.timeouts().iter().all(Option::is_some), "{}: no timeout", language.name);
     let mut requests = node.received();
-    for retry in requests.iter_mut().filter_map(OperationKind::retry_mut) {
-        ensure!(retry.take().is_some(), "{}: a write has no sequence number", language.name);
+    for write in requests
+        .iter_mut()
+        .filter(|request| !matches!(request, OperationKind::Get(_) | OperationKind::Exists(_)))
+    {
+        ensure!(write.take_identity().1.is_some(), "{}: a write has no sequence number", language.name);
     }
     Ok(requests)
 }
@@ -108,7 +111,7 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     client.writes_once("an overloaded node", &cluster, [busy], &[0, 0]).await?;
     ensure!(began.elapsed() >= OVERLOAD_DELAY, "{} does not wait as long as the node asks", client.name);
     client.writes_once("a redirect", &cluster, [Step::not_leader(Some(other))], &[0]).await?;
-    ensure!(other.retries().len() == 1, "{} does not follow a redirect", client.name);
+    ensure!(other.sequences().len() == 1, "{} does not follow a redirect", client.name);
     client.driver.finish().await?;
 
     let client = Client::start(language, &node.address(), &environment).await?;
@@ -194,7 +197,7 @@ async fn an_atomic_write_takes_one_sequence_number(
     ] {
         driver.call(write).await??;
     }
-    let sequences: Vec<_> = node.retries().iter().map(|retry| retry.sequence).collect();
+    let sequences: Vec<_> = node.sequences().iter().map(|retry| retry.number).collect();
     ensure!(sequences == [1, 2, 3, 5], "{name} sends the sequence numbers {sequences:?}");
     driver.finish().await
 }
@@ -211,7 +214,7 @@ async fn a_slow_write_keeps_its_response(
     // The two APIs of a language may be separate clients, so all calls use the same one.
     let mut slow = driver.begin(json!({ "op": "put", "key": "k", "value": "v", "async": true })).await?;
     until("the slow write arrives", async || {
-        ensure!(node.retries().len() == 1);
+        ensure!(node.sequences().len() == 1);
         Ok(())
     })
     .await?;
@@ -222,12 +225,13 @@ async fn a_slow_write_keeps_its_response(
     }
     node.cut();
     slow.result().await??;
-    let retries = node.retries();
-    let in_first_session: Vec<_> = retries.iter().map(|retry| retry.client == retries[0].client).collect();
+    let retries = node.sequences();
+    let in_first_session: Vec<_> =
+        retries.iter().map(|retry| retry.client_id == retries[0].client_id).collect();
     ensure!(in_first_session == [true, true, false, false, true], "{name} sends {retries:?}");
-    ensure!(retries[2].client == retries[3].client, "{name} begins a session without need");
+    ensure!(retries[2].client_id == retries[3].client_id, "{name} begins a session without need");
     ensure!(
-        retries.iter().all(|retry| retry.lowest_unacknowledged <= retry.sequence),
+        retries.iter().all(|retry| retry.lowest_unacknowledged <= retry.number),
         "{name} sends {retries:?}"
     );
     driver.finish().await
@@ -264,14 +268,14 @@ impl<'a> Client<'a> {
         attempts: &[u32],
     ) -> anyhow::Result<()> {
         let node = &cluster.nodes[0];
-        let sent = node.retries().len();
+        let sent = node.sequences().len();
         let applied = cluster.store.applied();
         node.script(steps);
         let put = self.driver.call(call("put")).await?;
         ensure!(put.as_ref().is_ok_and(|put| put["applied"] == true), "{}: {failure}: {put:?}", self.name);
         let applied = cluster.store.applied() - applied;
         ensure!(applied == 1, "{}: {failure}: the write was applied {applied} times", self.name);
-        let retries = node.retries().split_off(sent);
+        let retries = node.sequences().split_off(sent);
         let found: Vec<_> = retries.iter().map(|retry| retry.attempt).collect();
         ensure!(found == attempts, "{}: {failure}: the attempts are {found:?}", self.name);
         Ok(())
@@ -280,11 +284,11 @@ impl<'a> Client<'a> {
     /// Checks that a command is sent again after a lost response, and that it is applied once.
     async fn runs_command_once(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let node = &cluster.nodes[0];
-        let sent = node.retries().len();
+        let sent = node.sequences().len();
         let applied = cluster.store.applied();
         node.script([Step::DisconnectAfter]);
         self.driver.call(call("command")).await??;
-        let attempts: Vec<_> = node.retries().iter().skip(sent).map(|retry| retry.attempt).collect();
+        let attempts: Vec<_> = node.sequences().iter().skip(sent).map(|retry| retry.attempt).collect();
         ensure!(attempts == [0, 1], "{}: the attempts at a command are {attempts:?}", self.name);
         let applied = cluster.store.applied() - applied;
         ensure!(applied == 1, "{}: a command was applied {applied} times", self.name);

@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use proto::OperationKind;
-use proto::v1::{PutResponse, Reason};
+use proto::v1::Reason;
 use scripted::{Cluster, Node, Step};
 use serde_json::json;
 
@@ -73,7 +73,7 @@ async fn waits_for_lock(api: &Api, node: &Node) -> anyhow::Result<()> {
     api.on_lock("release", &api.lock(lock.clone()).await?.0).await?;
 
     let earlier = node.received().len();
-    node.script([Step::Respond(Box::new(PutResponse { applied: false, version: 1 }.into()))]);
+    node.script([Step::Reject(proto::failure::condition_not_met(1))]);
     api.on_lock("release", &api.lock(lock).await?.0).await?;
     let requests = node.received().split_off(earlier);
     let waits = matches!(

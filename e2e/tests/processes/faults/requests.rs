@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use proto::ResultKind;
+use proto::internal::{
+    GroupStatusRequest, MetaCallRequest, RegisterRequest, SnapshotChunk, SnapshotEnd, snapshot_chunk::Chunk,
+};
 use proto::v1::kv_client::KvClient;
 use proto::v1::{
-    BatchRequest, CreateTableRequest, DeleteRequest, DrainNodeRequest, ExistsRequest, GetRequest,
-    GroupStatusRequest, MetaCallRequest, Operation, PutRequest, RegisterRequest, Retry, ScanRequest,
-    ScanResponse, SnapshotChunk, SnapshotEnd, StreamRequest, TransferLeadersRequest, TxnRequest,
-    snapshot_chunk::Chunk,
+    BatchRequest, CreateTableRequest, DeleteRequest, DrainNodeRequest, ExistsRequest, GetRequest, Operation,
+    PutRequest, ScanRequest, ScanResponse, Sequence, StreamRequest, TransferLeadersRequest, TxnRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -86,12 +87,9 @@ async fn sizes(mut kv: KvClient<Channel>) -> anyhow::Result<()> {
     expect_error("a scan with a long bound", first_page(&mut kv, scan), InvalidArgument, limit).await?;
 
     let longest = vec![b'k'; KEY_LIMIT];
-    ensure!(kv.put(put(longest.clone(), "v")).await?.into_inner().applied, "the longest key is rejected");
+    kv.put(put(longest.clone(), "v")).await.context("the longest key is rejected")?;
     kv.delete(DeleteRequest { key: longest.into(), ..DeleteRequest::default() }).await?;
-    ensure!(
-        kv.put(put("large", vec![b'v'; VALUE_LIMIT])).await?.into_inner().applied,
-        "the largest value is rejected"
-    );
+    kv.put(put("large", vec![b'v'; VALUE_LIMIT])).await.context("the largest value is rejected")?;
     kv.delete(DeleteRequest { key: "large".into(), ..DeleteRequest::default() }).await?;
     let limit = "the limit is 8388608";
     let large = put("large", vec![b'v'; VALUE_LIMIT + 1]);
@@ -100,11 +98,11 @@ async fn sizes(mut kv: KvClient<Channel>) -> anyhow::Result<()> {
     expect_error("a large message", kv.put(huge), InvalidArgument, "the size of the request in bytes is")
         .await?;
 
-    let retry = Some(Retry { client: "short".into(), sequence: 1, ..Retry::default() });
-    let invalid = PutRequest { retry: retry.clone(), ..put("k", "v") };
+    let sequence = Some(Sequence { client_id: "short".into(), number: 1, ..Sequence::default() });
+    let invalid = PutRequest { sequence: sequence.clone(), ..put("k", "v") };
     expect_error("a put with a client id of five bytes", kv.put(invalid), InvalidArgument, "16 bytes")
         .await?;
-    let invalid = DeleteRequest { key: "k".into(), retry, ..DeleteRequest::default() };
+    let invalid = DeleteRequest { key: "k".into(), sequence, ..DeleteRequest::default() };
     expect_error("a delete with a client id of five bytes", kv.delete(invalid), InvalidArgument, "16 bytes")
         .await
 }
@@ -139,7 +137,7 @@ async fn batches(mut kv: KvClient<Channel>) -> anyhow::Result<()> {
         other => format!("{other:?}"),
     });
     let results: Vec<String> = results.collect();
-    let expected = ["does not support the type", "applied: true", "cannot be nested"];
+    let expected = ["is empty", "PutResponse", "cannot be nested"];
     ensure!(
         results.len() == 3 && results.iter().zip(expected).all(|(result, part)| result.contains(part)),
         "{results:?}"

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use e2e::{Cluster, ClusterOptions, Scenario};
 use proto::ResultKind;
 use proto::v1::{
-    AlterTableRequest, BatchRequest, ExistsRequest, GetRequest, PutRequest, Retry, TableOptions,
+    AlterTableRequest, BatchRequest, ExistsRequest, GetRequest, PutRequest, Sequence, TableOptions,
 };
 use tonic::Code;
 
@@ -17,17 +17,16 @@ fn put(key: &str, value: &str) -> PutRequest {
 }
 
 /// All writes have the same client id, as if several processes shared a client.
-fn retry(sequence: u64, attempt: u32) -> Retry {
-    Retry { client: vec![7; 16].into(), sequence, attempt, ..Retry::default() }
+fn sequence(number: u64, attempt: u32) -> Sequence {
+    Sequence { client_id: vec![7; 16].into(), number, attempt, ..Sequence::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_never_gets_the_stored_response_of_another_one() -> anyhow::Result<()> {
     let scenario = Scenario::start("shared client")?;
     let cluster = Cluster::form(ClusterOptions::default()).await?;
-    let write = |value, attempt| PutRequest { retry: Some(retry(1, attempt)), ..put("k", value) };
+    let write = |value, attempt| PutRequest { sequence: Some(sequence(1, attempt)), ..put("k", value) };
     let first = cluster.kv_at(0)?.put(write("first", 0)).await?.into_inner();
-    ensure!(first.applied, "the first write is not applied");
 
     // Nodes add the table's default TTL to proposals. They learn about this change at different
     // times.
@@ -52,8 +51,8 @@ async fn a_write_never_gets_the_stored_response_of_another_one() -> anyhow::Resu
         .log("every node recognizes a repeated write, and rejects another one with the same sequence number");
 
     let batch = |operations, attempt| {
-        let retry = Some(retry(2, attempt));
-        BatchRequest { operations, retry, ..BatchRequest::default() }
+        let sequence = Some(sequence(2, attempt));
+        BatchRequest { operations, sequence, ..BatchRequest::default() }
     };
     let both = batch(vec![put("a", "1").into(), put("b", "1").into()], 0);
     let first = cluster.kv_at(0)?.batch(both).await?.into_inner().results;

@@ -31,7 +31,7 @@ impl ScannedTable {
         let client = cluster.client()?;
         let table = client.table(TABLE).with_deadline(TIMEOUT);
         let put = |number| Operation::put(fixed(number), "unchanged", PutOptions::default());
-        for result in table.batch((0..FIXED_KEYS).map(put).collect()).await.results {
+        for result in table.batch((0..FIXED_KEYS).map(put).collect()).await {
             result?;
         }
         let deadline = Duration::from_secs(20);

@@ -6,7 +6,8 @@ use e2e::cluster::security::{Certificates, User};
 use e2e::redis::Reply;
 use e2e::{Cluster, Scenario, until};
 use prost::Message as _;
-use proto::v1::{Cursor, DropUserRequest, Grant, Grants, PutUserRequest, grant::Right};
+use proto::internal::Cursor;
+use proto::v1::{DropUserRequest, Grant, Grants, PutUserRequest, grant::Right};
 use trilith_client::{Client, Error, PutOptions, ScanOptions, Table};
 
 use super::matrix::redis;

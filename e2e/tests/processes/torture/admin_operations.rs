@@ -68,7 +68,8 @@ impl AdminOperations<'_> {
         self.admin.drain_node(DrainNodeRequest { node: name(node) }).await?;
         self.scenario.log(format_args!("node {node} is being drained"));
         sleep(Duration::from_millis(random.random_range(500..10_000))).await;
-        let response = self.admin.drain_node(DrainNodeRequest { node: name(node) }).await?;
+        let response =
+            self.admin.drain_node(DrainNodeRequest { node: name(node) }).await?.status.unwrap_or_default();
         self.admin.undrain_node(UndrainNodeRequest { node: name(node) }).await?;
         Ok(format!("node {node} is undrained; {} replicas were left", response.replicas_left))
     }

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use proto::v1::{BackupIncrement, TableEntry};
+use proto::internal::BackupIncrement;
+use proto::v1::TableEntry;
 
 use super::{TablePlan, Target};
 use crate::increments::is_continuous;

@@ -1,6 +1,7 @@
 use object_store::memory::InMemory;
 use placement::ClusterId;
-use proto::v1::{BackupFile, BackupMark, HistorySettings, SavedHistory, TableSettings, TimelinePosition};
+use proto::internal::{BackupFile, BackupMark, SavedHistory, TimelinePosition};
+use proto::v1::{HistorySettings, TableSettings};
 
 use super::*;
 use crate::increments::{changes_file, changes_path};

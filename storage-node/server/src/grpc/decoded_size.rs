@@ -1,5 +1,8 @@
 //! The memory of a request, before it is decoded. An empty operation has two bytes on the wire, and
 //! hundreds in memory.
+//!
+//! The same pass rejects unknown fields and values of enums, which the decoder would drop. One of them may be the
+//! condition of a newer client.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -27,25 +30,25 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::from_descriptors);
 pub struct MessageType(usize);
 
 struct Schema {
-    /// The fields of each type, by their numbers.
-    types: Vec<Vec<Field>>,
+    /// The name of each type, and its fields by their numbers.
+    types: Vec<(String, Vec<Option<Field>>)>,
     /// By the path of the method.
     requests: HashMap<String, MessageType>,
 }
 
-#[derive(Clone, Copy, Default)]
 struct Field {
+    name: String,
     content: Content,
     /// The memory of each occurrence. 0: the field is not repeated.
     element_bytes: usize,
 }
 
-#[derive(Clone, Copy, Default)]
 enum Content {
-    #[default]
     Bytes,
     Text,
     Number,
+    /// With the known values.
+    Enum(Vec<i32>),
     Message(MessageType),
 }
 
@@ -57,12 +60,7 @@ impl MessageType {
 
     /// The memory that a message takes in addition to its bytes, while its request runs.
     pub fn decoded_bytes(self, message: &[u8]) -> Result<usize, Failure> {
-        let invalid = || {
-            failure::invalid(format!(
-                "the request is not a valid message, or has a text of more than {MAX_TEXT_BYTES} bytes"
-            ))
-        };
-        SCHEMA.measure(self, message, MAX_DEPTH).ok_or_else(invalid)
+        SCHEMA.measure(self, message, MAX_DEPTH)
     }
 }
 
@@ -81,9 +79,25 @@ impl Schema {
         }
         let files = FileDescriptorSet::decode(proto::FILE_DESCRIPTOR_SET).unwrap_or_default().file;
         let mut all = Vec::new();
+        let mut enums = Vec::new();
         for file in &files {
-            collect(&format!(".{}", file.package()), &file.message_type, &mut all);
+            let package = format!(".{}", file.package());
+            collect(&package, &file.message_type, &mut all);
+            enums.push((package, &file.enum_type));
         }
+        enums.extend(all.iter().map(|(name, message)| (name.clone(), &message.enum_type)));
+        let values = |wanted: &str| {
+            let (scope, name) = wanted.rsplit_once('.')?;
+            let mut in_scope = enums.iter().filter(|(own, _)| own == scope).flat_map(|(_, enums)| *enums);
+            Some(
+                in_scope
+                    .find(|own| own.name() == name)?
+                    .value
+                    .iter()
+                    .filter_map(|value| value.number)
+                    .collect(),
+            )
+        };
         let find = |wanted: &str| all.iter().position(|(name, _)| name == wanted).map(MessageType);
         let field = |message: &DescriptorProto, number| {
             let field = message.field.iter().find(|field| field.number() == number)?;
@@ -91,13 +105,15 @@ impl Schema {
                 Type::Message => (Content::Message(find(field.type_name())?), OPERATION_BYTES),
                 Type::String => (Content::Text, SCALAR_BYTES),
                 Type::Bytes => (Content::Bytes, SCALAR_BYTES),
+                Type::Enum => (Content::Enum(values(field.type_name())?), SCALAR_BYTES),
                 _ => (Content::Number, SCALAR_BYTES),
             };
-            Some(Field { content, element_bytes: if field.label() == Label::Repeated { bytes } else { 0 } })
+            let element_bytes = if field.label() == Label::Repeated { bytes } else { 0 };
+            Some(Field { name: field.name().to_owned(), content, element_bytes })
         };
         let types = all.iter().map(|(_, message)| {
             let last = message.field.iter().filter_map(|field| field.number).max().unwrap_or(0);
-            (0..=last).map(|number| field(message, number).unwrap_or_default()).collect()
+            (message.name().to_owned(), (0..=last).map(|number| field(message, number)).collect())
         });
         let mut requests = HashMap::new();
         for file in &files {
@@ -113,32 +129,57 @@ impl Schema {
         Self { types: types.collect(), requests }
     }
 
-    fn measure(&self, of: MessageType, mut rest: &[u8], levels: usize) -> Option<usize> {
-        let fields = self.types.get(of.0)?;
-        let levels = levels.checked_sub(1)?;
+    fn measure(&self, of: MessageType, mut rest: &[u8], levels: usize) -> Result<usize, Failure> {
+        let malformed = || failure::invalid("the request is not a valid message");
+        let (message, fields) = self.types.get(of.0).ok_or_else(malformed)?;
+        let levels = levels.checked_sub(1).ok_or_else(malformed)?;
         let mut bytes = 0;
         while !rest.is_empty() {
-            let (number, wire_type) = decode_key(&mut rest).ok()?;
-            let length = match wire_type {
-                WireType::Varint => decode_varint(&mut rest).map(|_| 0).ok()?,
-                WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
-                WireType::ThirtyTwoBit => 4,
-                WireType::SixtyFourBit => 8,
-                WireType::StartGroup | WireType::EndGroup => return None,
+            let (number, mut content, is_packed) = next_field(&mut rest).ok_or_else(malformed)?;
+            let Some(Some(Field { name, content: kind, element_bytes })) = fields.get(number as usize) else {
+                return Err(failure::invalid(format!(
+                    "this node does not know field {number} of `{message}`"
+                )));
             };
-            let content = rest.split_off(..length)?;
-            let field = fields.get(number as usize).copied().unwrap_or_default();
-            bytes += field.element_bytes;
-            bytes += match field.content {
+            // Each byte of a packed field can be a number.
+            let numbers = if is_packed { content.len() } else { 0 };
+            bytes += element_bytes;
+            bytes += match kind {
                 Content::Bytes => 0,
-                Content::Text => (length <= MAX_TEXT_BYTES).then_some(length)?,
-                // Each byte of a packed field can be a number.
-                Content::Number => length * field.element_bytes,
-                Content::Message(inner) => self.measure(inner, content, levels)?,
+                Content::Text if content.len() <= MAX_TEXT_BYTES => content.len(),
+                Content::Text => {
+                    return Err(failure::invalid(format!("`{name}` has more than {MAX_TEXT_BYTES} bytes")));
+                }
+                Content::Number => numbers * element_bytes,
+                Content::Enum(known) => {
+                    while !content.is_empty() {
+                        let value = decode_varint(&mut content).map_err(|_| malformed())? as i32;
+                        if !known.contains(&value) {
+                            return Err(failure::invalid(format!(
+                                "this node does not know the value {value} of `{name}`"
+                            )));
+                        }
+                    }
+                    numbers * element_bytes
+                }
+                Content::Message(inner) => self.measure(*inner, content, levels)?,
             };
         }
-        Some(bytes)
+        Ok(bytes)
     }
+}
+
+/// Takes a field from a message: its number, its encoded content, and whether it has a length.
+fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u32, &'a [u8], bool)> {
+    let (number, wire_type) = decode_key(rest).ok()?;
+    let length = match wire_type {
+        WireType::Varint => 1 + rest.iter().position(|byte| *byte < 0x80)?,
+        WireType::LengthDelimited => usize::try_from(decode_varint(rest).ok()?).ok()?,
+        WireType::ThirtyTwoBit => 4,
+        WireType::SixtyFourBit => 8,
+        WireType::StartGroup | WireType::EndGroup => return None,
+    };
+    Some((number, rest.split_off(..length)?, wire_type == WireType::LengthDelimited))
 }
 
 #[cfg(test)]
@@ -159,6 +200,16 @@ mod tests {
         let get = GetRequest { paths: vec![String::new(); 7], ..GetRequest::default() };
         let txn = TxnRequest { then: vec![get.into(); 3], ..TxnRequest::default() };
         assert_eq!(measure(txn), Ok(4 * OPERATION_BYTES + 21 * SCALAR_BYTES));
+    }
+
+    #[test]
+    fn unknown_fields_and_values_are_rejected_at_every_level() {
+        let unknown = measure(PutRequest { content: 99, ..PutRequest::default() }).unwrap_err();
+        assert_eq!(unknown.message, "this node does not know the value 99 of `content`");
+        // A put whose condition has the field 7.
+        let put = MessageType::of_method("/trilith.v1.KV/Put").unwrap();
+        let unknown = put.decoded_bytes(&[0x22, 2, 0x38, 1]).unwrap_err();
+        assert_eq!(unknown.message, "this node does not know field 7 of `Condition`");
     }
 
     #[test]

@@ -1,24 +1,26 @@
 //! The entrance of all gRPC calls: it authenticates a call before it reads the body, and counts the memory
 //! of the call, its requests and its responses.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::HttpBody as _;
 use axum::http::request::Parts;
-use axum::http::{Request, Response, header};
+use axum::http::{HeaderName, Request, Response, header};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryStreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
-use proto::v1::Failure;
+use proto::v1::{Failure, Reason};
+use state_machine::meta::MapCache;
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
 use storage_node::security::access::{Action, Caller, Transport};
 use tonic::Status;
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::service::Routes;
 use tower::{Layer, Service, ServiceExt as _};
 
@@ -31,8 +33,9 @@ use crate::connection_memory::MemoryReservation;
 use crate::{Operations, basic_authentication};
 
 const KV: &str = "/trilith.v1.KV/";
-const PEER: &str = "/trilith.v1.Peer/";
+const PEER: &str = "/trilith.internal.v1.Peer/";
 const HEALTH: &str = "/grpc.health.v1.Health/";
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// The memory of a call without its messages: its task and its state in the HTTP/2 library.
 const CALL_BYTES: usize = 6 << 10;
@@ -160,7 +163,24 @@ pub fn is_short_call(path: &str) -> bool {
     path.strip_prefix(KV).is_some_and(|method| !matches!(method, "Stream" | "Watch"))
 }
 
+/// Whether a call shows that its client balances over the nodes, as the published service configs do.
+pub fn is_health_watch(path: &str) -> bool {
+    path.strip_prefix(HEALTH) == Some("Watch")
+}
+
 impl GatedRoutes {
+    /// Completes when the cluster has got a further node.
+    pub async fn node_added(&self) {
+        if let Ok(mut map) = self.0.0.operations.member().map(|member| member.router.watch_map()) {
+            let ids = |map: &Arc<MapCache>| map.map().nodes.keys().copied().collect::<BTreeSet<_>>();
+            let known = ids(&map.borrow());
+            if map.wait_for(|map| !ids(map).is_subset(&known)).await.is_ok() {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
     /// Fails while the node is overloaded.
     pub fn check_overload(&self) -> Result<(), Failure> {
         self.0.0.operations.node().admission.check_overload()
@@ -180,6 +200,14 @@ impl GatedRoutes {
             false => gate.authenticate(&parts).await.map_err(status)?,
         };
         drop(login);
+        // The services get the messages decompressed.
+        if parts.headers.remove(ENCODING).is_some_and(|encoding| encoding != "gzip" && encoding != "identity")
+        {
+            let mut rejection =
+                status(Failure::new(Reason::NotSupported, "the only supported compression is gzip"));
+            rejection.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("gzip"));
+            return Err(rejection);
+        }
         if let Some(method) = parts.uri.path().strip_prefix(KV).filter(|_| gate.audience != Audience::Peers) {
             let operations = gate.operations.with_caller(caller);
             let metadata = MetadataMap::from_headers(parts.headers);

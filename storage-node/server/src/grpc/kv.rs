@@ -18,7 +18,7 @@ use proto::v1::{
     GetRequest, ModifyRequest, PutRequest, QueryRequest, QueryResponse, Reason, Result as OperationResult,
     ScanRequest, ScanResponse, TxnRequest,
 };
-use proto::{OperationKind, TypedOperation, failure};
+use proto::{OperationKind, ResultKind, TypedOperation, failure};
 use storage_node::observability::traces::Trace;
 use storage_node::router::context::DEFAULT_TIMEOUT;
 use storage_node::router::{Context, PagedRead};
@@ -29,6 +29,7 @@ use tonic::metadata::MetadataMap;
 
 use super::pipeline::{CountedMessage, Pipeline, running_bytes, value_count};
 use super::requests::{Requests, decode};
+use super::validation::{check_operation, check_scan};
 use super::{MAX_MESSAGE_BYTES, PREFIX_BYTES, no_memory, status};
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 use crate::{Operations, redis_commands};
@@ -52,17 +53,17 @@ impl KvCall {
     /// Runs a method.
     pub fn serve(self, method: &str, requests: Requests) -> BoxFuture<'static, CallResult> {
         match method {
-            "Get" => self.run::<GetRequest>(requests, |_| false).boxed(),
-            "Exists" => self.run::<ExistsRequest>(requests, |_| false).boxed(),
-            "Put" => self.run::<PutRequest>(requests, |_| true).boxed(),
-            "Delete" => self.run::<DeleteRequest>(requests, |_| true).boxed(),
-            "Modify" => self.run::<ModifyRequest>(requests, |_| true).boxed(),
-            "Copy" => self.run::<CopyRequest>(requests, |_| true).boxed(),
-            "Txn" => self.run::<TxnRequest>(requests, |_| true).boxed(),
-            "Batch" => self.run(requests, has_write).boxed(),
+            "Get" => self.run::<GetRequest>(requests).boxed(),
+            "Exists" => self.run::<ExistsRequest>(requests).boxed(),
+            "Put" => self.run::<PutRequest>(requests).boxed(),
+            "Delete" => self.run::<DeleteRequest>(requests).boxed(),
+            "Modify" => self.run::<ModifyRequest>(requests).boxed(),
+            "Copy" => self.run::<CopyRequest>(requests).boxed(),
+            "Txn" => self.run::<TxnRequest>(requests).boxed(),
+            "Batch" => self.run::<BatchRequest>(requests).boxed(),
             "Command" => self.command(requests).boxed(),
-            "Scan" => self.pages::<ScanRequest, ScanResponse>(requests).boxed(),
-            "Query" => self.pages::<QueryRequest, QueryResponse>(requests).boxed(),
+            "Scan" => self.pages::<ScanRequest, ScanResponse>(requests, check_scan).boxed(),
+            "Query" => self.pages::<QueryRequest, QueryResponse>(requests, |_| Ok(())).boxed(),
             "Stream" => ready(self.stream(requests)).boxed(),
             "Watch" => self.watch(requests).boxed(),
             _ => ready(Err(status(Failure::new(
@@ -81,14 +82,17 @@ impl KvCall {
         Context::from_metadata(&self.metadata, self.operations.caller().clone()).in_trace(self.trace())
     }
 
-    async fn run<O>(mut self, requests: Requests, writes: fn(&O) -> bool) -> CallResult
+    async fn run<O>(mut self, requests: Requests) -> CallResult
     where
-        O: TypedOperation<Response: Message> + Message + Default,
+        O: TypedOperation<Response: Message> + Into<OperationKind> + Message + Default,
     {
         let (operation, request_memory) = requests.single::<O>().await?;
-        let dropped =
-            if writes(&operation) { failure::response_dropped } else { failure::memory_limit_reached };
-        let response = self.operations.run(&self.context(), operation).await.map_err(status)?;
+        let kind: OperationKind = operation.into();
+        check_operation(&kind).map_err(status)?;
+        let dropped = if kind.is_write() { failure::response_dropped } else { failure::memory_limit_reached };
+        let is_atomic_batch = is_atomic_batch(&kind);
+        let result = self.operations.run(&self.context(), kind).await.map_err(status)?;
+        let response = O::response(fail_if_rolled_back(result, is_atomic_batch)).map_err(status)?;
         // The response takes the place of the request, so one without values always fits.
         let more = response.encoded_len().saturating_sub(request_memory.bytes() + OPERATION_BYTES);
         self.memory.grow(more).map_err(|_| status(dropped()))?;
@@ -116,8 +120,10 @@ impl KvCall {
     async fn pages<R: PagedRead + Default, T: From<QueryResponse> + Message>(
         self,
         requests: Requests,
+        check: fn(&R) -> Result<(), Failure>,
     ) -> CallResult {
         let (read, request_memory) = requests.single::<R>().await?;
+        check(&read).map_err(status)?;
         let operations = self.operations.clone();
         let trace = self.trace();
         let context = self.metadata.contains_key("grpc-timeout").then(|| self.context());
@@ -151,7 +157,12 @@ impl KvCall {
             let writes = kind.is_write();
             let is_small_write =
                 writes && value_count(&kind) == 0 && kind.encoded_len() <= 2 * OPERATION_BYTES;
-            let mut running = operations.begin(&context, kind);
+            let is_atomic_batch = is_atomic_batch(&kind);
+            let running = match check_operation(&kind) {
+                Ok(()) => operations.begin(&context, kind),
+                Err(failure) => ready(failure.into()).boxed(),
+            };
+            let mut running = running.map(move |result| fail_if_rolled_back(result, is_atomic_batch));
             if is_small_write {
                 return running.map(CountedMessage::from).left_future();
             }
@@ -196,8 +207,18 @@ impl KvCall {
     }
 }
 
-fn has_write(batch: &BatchRequest) -> bool {
-    batch.operations.iter().filter_map(|operation| operation.operation.as_ref()).any(OperationKind::is_write)
+fn is_atomic_batch(kind: &OperationKind) -> bool {
+    matches!(kind, OperationKind::Batch(batch) if batch.atomic)
+}
+
+/// An atomic batch fails like a transaction. Its partition returns the results up to the failure, which REST shows.
+fn fail_if_rolled_back(result: OperationResult, is_atomic_batch: bool) -> OperationResult {
+    if let Some(ResultKind::Batch(batch)) = &result.result
+        && let Some(failure) = batch.last_failure().filter(|_| is_atomic_batch)
+    {
+        return failure.clone().in_transaction(&format!("operations[{}]", batch.results.len() - 1)).into();
+    }
+    result
 }
 
 /// Reserves the memory of a result, or replaces it by an error. The request has reserved enough for a small one.

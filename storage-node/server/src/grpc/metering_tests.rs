@@ -15,9 +15,10 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
+use proto::internal::{Cursor, QueryCursor};
 use proto::v1::{
-    BeginWatch, CreateTableRequest, Cursor, IndexSettings, IndexType, Interest, PutRequest, QueryCursor,
-    QueryRequest, QueryResponse, ScanRequest, WatchResponse,
+    BeginWatch, CreateTableRequest, IndexSettings, IndexType, Interest, PutRequest, QueryRequest,
+    QueryResponse, ScanRequest, WatchResponse,
 };
 use state_machine::json::projection::MAX_OVERLAPPING_PATHS;
 use storage_node::config::MAX_KEY_SIZE;

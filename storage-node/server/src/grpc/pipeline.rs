@@ -33,7 +33,7 @@ const MAX_REQUEST_BYTES: usize = 8 << 20;
 const RUNNING_OPERATION_BYTES: usize = 3 << 10;
 /// The number of operations that an idle stream keeps room for.
 const IDLE_CAPACITY: usize = 8;
-/// The target size of a response message.
+/// The size of a response message, unless it has a single result.
 const TARGET_RESPONSE_BYTES: usize = 1 << 20;
 /// The approximate limit for results that wait for an earlier one.
 const MAX_WAITING_BYTES: usize = 16 << 20;
@@ -181,7 +181,7 @@ where
         {
             let Some(operation) = self.arrived.pop_front() else { return };
             let Some(kind) = operation.operation else {
-                let message = "unknown operation: this node does not support it";
+                let message = "the operation is empty";
                 let failure = failure::invalid(message);
                 let state = State::Done(OperationResult::from(failure).into(), 0);
                 self.pending.push_back(PendingOperation {
@@ -256,6 +256,17 @@ where
         };
     }
 
+    /// Whether the next result must wait for another response, if this one has `bytes` already. The size
+    /// of a dropped one is not known.
+    fn exceeds_response(&self, bytes: usize) -> bool {
+        bytes > 0
+            && self.pending.front().is_some_and(|oldest| match oldest.state {
+                State::Running => false,
+                State::Done(_, next) => bytes + next > TARGET_RESPONSE_BYTES,
+                State::Dropped => true,
+            })
+    }
+
     /// The result of the oldest operation, if it is ready.
     fn next_result(&mut self) -> Option<(OperationResult, usize)> {
         let oldest = self.pending.front_mut()?;
@@ -317,6 +328,9 @@ where
             this.start_received();
             this.read(context);
             this.start_received();
+            if this.exceeds_response(bytes) {
+                break;
+            }
             if let Some((result, size)) = this.next_result() {
                 bytes += size;
                 results.push(result);
@@ -368,7 +382,7 @@ pub fn running_bytes(request: &StreamRequest) -> usize {
 pub fn value_count(kind: &OperationKind) -> usize {
     match kind {
         OperationKind::Get(get) => usize::from(!get.without_value),
-        OperationKind::Modify(modify) => usize::from(modify.return_before),
+        OperationKind::Modify(modify) => usize::from(modify.returns_before()),
         _ if kind.inner().any(|inner| value_count(inner) > 0) => VALUES_PER_BATCH,
         _ => 0,
     }
@@ -482,6 +496,15 @@ mod tests {
     fn value(bytes: usize) -> OperationResult {
         let item = proto::v1::Item { value: vec![0; bytes].into(), ..Default::default() };
         OperationResult::from(proto::v1::GetResponse { item: Some(item) })
+    }
+
+    #[tokio::test]
+    async fn a_large_result_has_a_response_to_itself() {
+        let mut sizes = [900 << 10, 1, 3_500 << 10, 1].into_iter();
+        let start = move |_| std::future::ready(value(sizes.next().unwrap()).into());
+        let requests = stream::iter([Ok(StreamRequest { operations: vec![get("a"); 4] }.into())]);
+        let counts = Pipeline::new(requests, start).map(|response| response.unwrap().results.len());
+        assert_eq!(counts.collect::<Vec<_>>().await, [2, 1, 1]);
     }
 
     #[tokio::test]

@@ -6,7 +6,8 @@
 //!             is not read yet      it is read, and then its decoded size
 //! ```
 //!
-//! A large message of the service `KV` first waits for the share of its table.
+//! A large message of the service `KV` first waits for the share of its table. A compressed message passes
+//! `Requests` twice: as it arrives, and decompressed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use tonic::body::Body;
 
 use super::connection::GrpcConnection;
 use super::decoded_size::MessageType;
+use super::gzip::{DECODER_BYTES, Decompression};
 use super::{PREFIX_BYTES, STREAM_WINDOW_BYTES, no_memory, status};
 use crate::Operations;
 use crate::connection_memory::MemoryReservation;
@@ -83,6 +85,8 @@ pub struct Requests {
     turns: Option<(Operations, usize)>,
     turn: Turn,
     has_waiting_request: Arc<Notify>,
+    /// While it is set, the data comes from it.
+    decompression: Option<Box<Decompression>>,
 }
 
 impl Inbox {
@@ -174,6 +178,7 @@ impl Requests {
             turns: None,
             turn: Turn::Unknown,
             has_waiting_request: Arc::clone(&connection.has_waiting_request),
+            decompression: None,
         }
     }
 
@@ -201,16 +206,12 @@ impl Requests {
             return Poll::Ready(Ok(false));
         };
         let length = u32::from_be_bytes(*length) as usize;
-        if flags != 0 {
-            let failure = Failure::new(Reason::NotSupported, "compressed messages are not supported");
-            return Poll::Ready(Err(status(failure)));
-        }
         if length > self.max_bytes {
             let failure = failure::over_limit(Limit::RequestBytes, self.max_bytes as u64, length as u64);
             return Poll::Ready(Err(status(failure)));
         }
         let total = PREFIX_BYTES + length;
-        if length >= MIN_SHARED_BYTES && self.turns.is_some() {
+        if length >= MIN_SHARED_BYTES && self.turns.is_some() && flags == 0 {
             self.fill_to(HEAD_BYTES);
             if self.message.len() < HEAD_BYTES {
                 return Poll::Ready(Ok(false));
@@ -253,10 +254,23 @@ impl Requests {
         self.message.extend_from_slice(&self.unread.split_to(count));
     }
 
-    fn take_message(&mut self) -> Result<(Bytes, MemoryReservation), Status> {
+    /// Takes the complete message. None: it is compressed, and will be read again.
+    fn take_message(&mut self) -> Result<Option<(Bytes, MemoryReservation)>, Status> {
+        (self.timeout, self.turn) = (None, Turn::Unknown);
         let empty = self.memory.connection().empty_reservation();
         let message = std::mem::take(&mut self.message);
         let mut memory = std::mem::replace(&mut self.memory, empty);
+        if let Some(decompression) = self.decompression.take() {
+            self.unread = decompression.finish().map_err(status)?;
+        } else if message.first() != Some(&0) {
+            memory.grow(DECODER_BYTES).map_err(no_memory)?;
+            let rest = std::mem::take(&mut self.unread);
+            let (decompression, prefix) =
+                Decompression::begin(message.into(), rest, memory).map_err(status)?;
+            self.decompression = Some(decompression);
+            self.unread = prefix;
+            return Ok(None);
+        }
         let content = message.get(PREFIX_BYTES..).unwrap_or_default();
         let decoded =
             self.message_type.map_or(Ok(0), |known| known.decoded_bytes(content)).map_err(status)?;
@@ -268,7 +282,7 @@ impl Requests {
                 false => no_memory(error),
             });
         }
-        Ok((message.into(), memory))
+        Ok(Some((message.into(), memory)))
     }
 }
 
@@ -277,7 +291,20 @@ impl Stream for Requests {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        while !ready!(this.poll_fill(context))? {
+        let mut has_decompressed = false;
+        loop {
+            if ready!(this.poll_fill(context))? {
+                let Some(message) = this.take_message()? else { continue };
+                return Poll::Ready(Some(Ok(message)));
+            }
+            if let Some(decompression) = &mut this.decompression {
+                if std::mem::replace(&mut has_decompressed, true) {
+                    context.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                this.unread = decompression.step().map_err(status)?;
+                continue;
+            }
             let data = this.inbox.lock().poll_data(context)?;
             match data {
                 Poll::Ready(Some(data)) => {
@@ -303,8 +330,6 @@ impl Stream for Requests {
                 }
             }
         }
-        (this.timeout, this.turn) = (None, Turn::Unknown);
-        Poll::Ready(Some(this.take_message()))
     }
 }
 
@@ -327,7 +352,10 @@ pub fn decode<T: Message + Default>(mut message: impl bytes::Buf) -> Result<T, S
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::io::Write as _;
 
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
     use proto::v1::{PutRequest, StreamRequest};
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::ReceiverStream;
@@ -403,6 +431,55 @@ mod tests {
         assert!(tokio::time::timeout(MESSAGE_TIMEOUT / 2, requests.next()).await.is_err());
         send.try_send(Bytes::from_static(b"a")).unwrap();
         assert!(requests.next().await.unwrap().is_ok());
+    }
+
+    /// A message with this many zeros. `edit` changes its compressed bytes.
+    fn compressed(length: usize, edit: fn(&mut Vec<u8>)) -> Bytes {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(&vec![0; length]).unwrap();
+        let mut data = encoder.finish().unwrap();
+        edit(&mut data);
+        [&[1][..], &(data.len() as u32).to_be_bytes(), &data].concat().into()
+    }
+
+    #[tokio::test]
+    async fn compressed_and_plain_messages_can_be_mixed() {
+        let connection = connection();
+        let whole = [compressed(300_000, |_| {}), message(3, 3), compressed(0, |_| {})].concat();
+        let (_, requests) = call(&connection, whole.into());
+        let messages: Vec<_> = requests.map(|next| next.unwrap().0).collect().await;
+        assert_eq!(messages, [message(300_000, 300_000), message(3, 3), message(0, 0)]);
+        assert_eq!(connection.memory.connections().reserved_bytes(), 0);
+    }
+
+    #[tokio::test]
+    async fn decompression_lets_other_calls_run_also_while_it_gives_no_data() {
+        const HEADER_BYTES: usize = 10;
+        let with_empty_blocks = compressed(1, |data| {
+            data.splice(HEADER_BYTES..HEADER_BYTES, [0, 0, 0, 0xff, 0xff].repeat(100_000));
+        });
+        let (_, mut requests) = call(&connection(), with_empty_blocks);
+        assert!((0..20).all(|_| requests.next().now_or_never().is_none()));
+        assert_eq!(requests.next().await.unwrap().unwrap().0, message(1, 1));
+    }
+
+    #[tokio::test]
+    async fn a_compressed_message_has_the_limit_of_its_content() {
+        let failure_of = async |first| {
+            let (_, mut requests) = call(&connection(), first);
+            Failure::from_status(&requests.next().await.unwrap().unwrap_err()).reason()
+        };
+        assert_eq!(failure_of(compressed(2 << 20, |_| {})).await, Reason::OverLimit);
+        let edits: [fn(&mut Vec<u8>); 4] = [
+            // The trailer claims less, or more.
+            |data| *data.iter_mut().nth_back(1).unwrap() = 0,
+            |data| *data.iter_mut().nth_back(1).unwrap() = 5,
+            |data| *data.iter_mut().nth_back(4).unwrap() ^= 1,
+            |data| data.truncate(3),
+        ];
+        for edit in edits {
+            assert_eq!(failure_of(compressed(300_000, edit)).await, Reason::InvalidRequest);
+        }
     }
 
     #[tokio::test]

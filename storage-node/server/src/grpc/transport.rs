@@ -23,6 +23,8 @@ use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use proto::v1::Failure;
+use storage_node::seams::runtime;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -30,7 +32,7 @@ use tonic::body::Body;
 use tower::Service as _;
 
 use super::connection::{AdmittedStream, GrpcConnection};
-use super::gate::{GatedRoutes, is_short_call};
+use super::gate::{GatedRoutes, is_health_watch, is_short_call};
 use super::requests::CallFlow;
 use super::{KEEPALIVE_INTERVAL, MAX_STREAMS, STREAM_WINDOW_BYTES, status};
 use crate::connections::ACCEPT_RETRY_DELAY;
@@ -49,6 +51,9 @@ const MAX_CALLS_IN_OVERLOAD: usize = 16;
 const DISCARD_BYTES: usize = 2 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// gRPC libraries look up the nodes again only when a connection closes. So a client that balances over the nodes
+/// is asked to reconnect after a node was added. By this time, the DNS caches of Kubernetes have its address.
+const RECONNECT_DELAY_MS: (u64, u64) = (30_000, 40_000);
 
 /// Serves connections until `stop`, and then until their calls have ended.
 pub async fn serve(
@@ -101,6 +106,14 @@ async fn serve_connection(
     let disconnection = all.disconnection();
     let mut stopped = pin!(stop.run_until_cancelled(disconnection));
     let mut is_stopping = false;
+    let balances = Notify::new();
+    let entrance = routes.clone();
+    let mut rebalanced = pin!(async {
+        balances.notified().await;
+        Box::pin(entrance.node_added()).await;
+        let delay_ms = runtime::random_between(RECONNECT_DELAY_MS.0, RECONNECT_DELAY_MS.1);
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+    });
     let mut short_calls = ShortCalls::default();
     // The calls that have no task of their own.
     let mut own_calls = FuturesUnordered::new();
@@ -108,12 +121,17 @@ async fn serve_connection(
         let mut connection = connection.lock();
         // The previous poll has ended because there was no further call.
         shared.record_all_calls_accepted();
-        if !is_stopping && stopped.as_mut().poll(context).is_ready() {
+        if !is_stopping
+            && (stopped.as_mut().poll(context).is_ready() || rebalanced.as_mut().poll(context).is_ready())
+        {
             is_stopping = true;
             connection.graceful_shutdown();
         }
         while let Poll::Ready(accepted) = connection.poll_accept(context) {
             let Some(Ok((request, mut respond))) = accepted else { return Poll::Ready(()) };
+            if is_health_watch(request.uri().path()) {
+                balances.notify_one();
+            }
             match short_calls.admit(request.uri().path(), || routes.check_overload()) {
                 Ok(counted) => {
                     // This counts the memory of the call, before another connection is read.

@@ -2,13 +2,16 @@
 
 use futures::stream::{self, Stream, TryStreamExt as _};
 use proto::failure;
-use proto::v1::{Failure, Reason, WatchRequest, WatchResponse, watch_request::Request as WatchAction};
+use proto::v1::{
+    Failure, Interest, Reason, WatchRequest, WatchResponse, watch_request::Request as WatchAction,
+};
 use storage_node::router::context::DEFAULT_TIMEOUT;
 use storage_node::watch::Watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::requests::{Requests, decode};
+use super::validation::check_watch;
 use super::{no_memory, status};
 use crate::Operations;
 use crate::connection_memory::MemoryReservation;
@@ -29,11 +32,18 @@ pub async fn begin(
 ) -> Result<impl Stream<Item = Result<WatchResponse, Status>> + use<>, Status> {
     let member = operations.member().map_err(status)?;
     let mut requests = Some(requests);
-    let Some((WatchRequest { request: Some(WatchAction::Begin(begin)) }, memory)) =
+    let Some((WatchRequest { request: Some(WatchAction::Begin(mut begin)) }, memory)) =
         next_request(&mut requests).await?
     else {
         return Err(status(failure::invalid("the first message of a watch stream must be `begin`")));
     };
+    check_watch(&begin).map_err(status)?;
+    if begin.interests.is_empty() {
+        begin.interests.push(Interest::default());
+    }
+    if begin.interests.iter().all(|interest| interest.id == 0) {
+        begin.interests.iter_mut().zip(0..).for_each(|(interest, id)| interest.id = id);
+    }
     let watch =
         Watch::begin(&member.router, &operations.context(DEFAULT_TIMEOUT), begin).await.map_err(status)?;
     let state = WatchStream { watch, memory, requests, closing: member.client_stream_end() };
@@ -77,7 +87,7 @@ impl WatchStream {
             Some(WatchAction::Begin(_)) => {
                 Err(failure::invalid("`begin` is allowed only as the first message of a watch stream"))
             }
-            None => Err(failure::invalid("unknown watch request: this node does not support it")),
+            None => Err(failure::invalid("a watch request needs `begin`, `add` or `remove`")),
         }
     }
 }

@@ -9,7 +9,7 @@ use commands::arguments::{is, parse_integer, quoted};
 use commands::reply::Reply;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use proto::v1::{ListClientsRequest, ListClientsResponse};
+use proto::internal::{ListClientsRequest, ListClientsResponse};
 use storage_node::node::Node;
 use storage_node::router::ClientPresence;
 use storage_node::seams::{clock, runtime};

@@ -21,7 +21,8 @@ use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use placement::PartitionId;
 use proto::failure;
-use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, Failure, WatchedKey};
+use proto::internal::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
+use proto::v1::Failure;
 use storage_node::router::Context;
 use storage_node::seams::clock;
 use storage_node::seams::simulation::{self, Rule};
@@ -115,7 +116,9 @@ impl Target<'_> {
             let request = ExecuteRequest { resp3, reports_accesses, reports_replaced_versions, ..request() };
             let context =
                 Context { deadline, counted_operations: resent_commands, ..self.operations.context(timeout) };
-            async move { self.operations.member()?.execute(&context, self.table, request).await }
+            async move {
+                self.operations.member()?.execute(&context, self.table, request, Default::default()).await
+            }
         };
         let response = retry(self.operations, timeout, attempt).await?;
         if let Some(tracking) = self.tracking {

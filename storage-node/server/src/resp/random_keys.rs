@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::TableId;
-use proto::v1::{Failure, ScanPage};
+use proto::internal::ScanPage;
+use proto::v1::Failure;
 use storage_node::router::whole_table::FromKey;
 use storage_node::seams::runtime;
 

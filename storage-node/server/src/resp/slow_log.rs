@@ -4,7 +4,8 @@ use bytes::Bytes;
 use commands::Reply;
 use commands::arguments::{is, parse_integer, rest, word};
 use futures::StreamExt as _;
-use proto::v1::{ListSlowOperationsRequest, ResetSlowLogRequest, SlowOperation};
+use proto::internal::ResetSlowLogRequest;
+use proto::v1::{ListSlowOperationsRequest, SlowOperation};
 use storage_node::security::access::Action;
 
 use super::RespServer;
@@ -60,7 +61,8 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use proto::v1::{CommandLine, ExecuteRequest, Reason};
+    use proto::internal::{CommandLine, ExecuteRequest};
+    use proto::v1::Reason;
     use storage_node::observability::Protocol;
 
     use crate::Operations;
@@ -74,7 +76,12 @@ mod tests {
         let context = Operations::new(Arc::clone(&node), Protocol::Redis).context(TIMEOUT);
         let commands = vec![CommandLine { words: vec!["GET".into(), "k".into()] }];
         let request = ExecuteRequest { commands, ..ExecuteRequest::default() };
-        let failure = node.member().unwrap().execute(&context, "missing", request).await.unwrap_err();
+        let failure = node
+            .member()
+            .unwrap()
+            .execute(&context, "missing", request, Default::default())
+            .await
+            .unwrap_err();
         assert_eq!(failure.reason(), Reason::UnknownTable);
         assert_eq!(node.slow.recent().pop().unwrap().key.unwrap(), "k");
         node.stop().await;

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use commands::glob::Pattern;
 use commands::reply::{Reply, Version};
 use futures::future::OptionFuture;
-pub use proto::v1::SubscriptionKind;
+pub use proto::internal::SubscriptionKind;
 use state_machine::access::AccessPolicy;
 use storage_node::memory::Claim;
 use storage_node::node::Node;

@@ -19,7 +19,7 @@ use futures::stream::{FuturesOrdered, StreamExt};
 use proto::v1::{
     BatchRequest, DeleteRequest, DeleteResponse, Failure, GetRequest, PutRequest, Result as OperationResult,
 };
-use proto::{ResultKind, TypedOperation, failure};
+use proto::{OperationKind, ResultKind, TypedOperation, failure};
 use storage_node::admission::RequestTurn;
 
 use super::cluster;
@@ -250,7 +250,7 @@ impl<S: Store> Pipeline<S> {
         }
     }
 
-    fn operation<O: TypedOperation + 'static>(
+    fn operation<O: TypedOperation + Into<OperationKind> + 'static>(
         &self,
         operation: O,
         encode: impl FnOnce(O::Response) -> Vec<u8> + Send + 'static,

@@ -8,12 +8,11 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use proto::failure;
 use proto::v1::{
     BatchResponse, DeleteResponse, Failure, GetResponse, Item, PutResponse, Result as OperationResult,
     ScanRequest, ScanResponse, StatusResponse,
 };
-use proto::{OperationKind, ResultKind};
+use proto::{OperationKind, ResultKind, failure};
 use storage_node::observability::Protocol;
 use storage_node::seams::clock;
 use tempfile::TempDir;
@@ -59,17 +58,17 @@ impl MemoryStore {
             }
             OperationKind::Put(put) => {
                 items.insert(put.key, put.value);
-                ResultKind::Put(PutResponse { applied: true, version: 1 })
+                ResultKind::Put(PutResponse { version: 1 })
             }
             OperationKind::Delete(delete) => {
                 let deleted = items.remove(&delete.key).is_some();
-                ResultKind::Delete(DeleteResponse { deleted, version: 0 })
+                ResultKind::Delete(DeleteResponse { deleted })
             }
             OperationKind::Batch(batch) => {
                 drop(items);
                 let operations = batch.operations.into_iter().filter_map(|operation| operation.operation);
                 let results = operations.map(|kind| self.apply(kind).into()).collect();
-                ResultKind::Batch(BatchResponse { results, applied: true })
+                ResultKind::Batch(BatchResponse { results })
             }
             _ => ResultKind::Failure(failure::internal("not supported by the test store")),
         }

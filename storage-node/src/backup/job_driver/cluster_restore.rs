@@ -3,8 +3,9 @@
 
 use backup_store::{BackupError, Catalog, Inventory, SavedMetadata};
 use placement::TableName;
-use proto::v1::meta_command::Command;
-use proto::v1::{BackupJob, ChangeSettings, ClusterSettings, Credential, TableEntry, TableRestore, Users};
+use proto::internal::meta_command::Command;
+use proto::internal::{ChangeSettings, Users};
+use proto::v1::{BackupJob, ClusterSettings, Credential, TableEntry, TableRestore};
 use state_machine::meta::MetaState;
 
 use super::{JobDriver, Problem, Step};

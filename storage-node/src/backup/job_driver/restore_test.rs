@@ -6,11 +6,9 @@ use std::time::Duration;
 use backup_store::Inventory;
 use placement::TableName;
 use proto::convert;
-use proto::v1::meta_command::Command;
-use proto::v1::{
-    BackupJob, BackupManifest, BackupSource, BackupTable, DropTable, NodeList, Reason, RestoreProgress,
-    RestoreTable, TableEntry, TableRestore,
-};
+use proto::internal::meta_command::Command;
+use proto::internal::{BackupManifest, BackupTable, DropTable, NodeList, RestoreTable};
+use proto::v1::{BackupJob, BackupSource, Reason, RestoreProgress, TableEntry, TableRestore};
 use state_machine::meta::MetaState;
 use tokio::time::Instant;
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use backup_store::{Catalog, Inventory, StoreUrl, id};
-use proto::v1::meta_command::Command;
-use proto::v1::{BackupJob, StartJob, backup_job};
+use proto::internal::StartJob;
+use proto::internal::meta_command::Command;
+use proto::v1::{BackupJob, backup_job};
 use state_machine::meta::MetaState;
 use state_machine::meta::reports::BackupAge;
 use tokio::time::Instant;

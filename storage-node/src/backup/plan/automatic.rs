@@ -2,8 +2,9 @@
 
 use backup_store::id;
 use backup_store::increments::{continues, follows, is_continuous, timeline_of};
+use proto::internal::{BackupIncrement, BackupManifest, BackupTable};
 use proto::v1::backup_job::Kind;
-use proto::v1::{BackupIncrement, BackupJob, BackupManifest, BackupTable, TableEntry};
+use proto::v1::{BackupJob, TableEntry};
 
 /// The minimum time between two automatic backups, unless a table has none yet, the cluster was set back, or
 /// a mark waits.
@@ -88,7 +89,8 @@ pub fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{BackupSource, SavedHistory, TimelinePosition};
+    use proto::internal::{SavedHistory, TimelinePosition};
+    use proto::v1::BackupSource;
 
     use super::*;
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use placement::{Leaders, NodeId, PartitionMap};
-use proto::v1::{BackupFile, BackupManifest, BackupTable, BucketRun, TableEntry, Transactions};
+use proto::internal::{BackupFile, BackupManifest, BackupTable, BucketRun};
+use proto::v1::{TableEntry, Transactions};
 
 /// The complete files of a backup. No bucket is in two of them.
 #[derive(Debug)]

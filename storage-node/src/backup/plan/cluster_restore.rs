@@ -181,12 +181,12 @@ fn table_named(state: &MetaState, name: &str) -> Option<TableEntry> {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::credential::Kind;
-    use proto::v1::meta_command::Command;
-    use proto::v1::{
-        BackupSource, CancelRestore, ClusterSetting, CreateTable, Grant, InitCluster, MetaCommand, NodeList,
-        RestoreTable, ShowTable,
+    use proto::internal::meta_command::Command;
+    use proto::internal::{
+        CancelRestore, CreateTable, InitCluster, MetaCommand, NodeList, RestoreTable, ShowTable,
     };
+    use proto::v1::credential::Kind;
+    use proto::v1::{BackupSource, ClusterSetting, Grant};
 
     use super::*;
     use crate::raft::tests::host::entry;

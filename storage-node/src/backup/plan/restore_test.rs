@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use placement::{NodeId, Table};
-use proto::v1::{BackupTable, RestoreProgress, TableEntry};
+use proto::internal::BackupTable;
+use proto::v1::{RestoreProgress, TableEntry};
 use state_machine::meta::{MetaState, restores};
 
 use crate::control::meta_leader::ClusterView;

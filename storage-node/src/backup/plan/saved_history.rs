@@ -1,6 +1,6 @@
 //! How far the changes of tables are saved. Everything here is pure.
 
-use proto::v1::{BackupIncrement, BucketRun, SaveChangesResponse, SavedHistory};
+use proto::internal::{BackupIncrement, BucketRun, SaveChangesResponse, SavedHistory};
 
 use super::buckets::{common, without};
 
@@ -97,7 +97,8 @@ fn joined(runs: impl Iterator<Item = SavedHistory>) -> Vec<SavedHistory> {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{BackupFile, TableEntry};
+    use proto::internal::BackupFile;
+    use proto::v1::TableEntry;
 
     use super::*;
 

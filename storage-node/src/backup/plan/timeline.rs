@@ -1,6 +1,6 @@
 //! Whether the cluster continues what its store has, or was set back. Everything here is pure.
 
-use proto::v1::TimelinePosition;
+use proto::internal::TimelinePosition;
 
 /// The position of the next increment. `saved` is that of the last one in the store, if there is one. `announced`
 /// is from the metadata, and must be read afterwards.

@@ -6,7 +6,8 @@ use backup_store::{BackupError, BucketReader, Catalog, DataFileReader};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use placement::BucketRange;
 use prost::Message as _;
-use proto::v1::{BackupBucket, BackupChange, TableRestore};
+use proto::internal::{BackupBucket, BackupChange};
+use proto::v1::TableRestore;
 
 /// How many increments are opened ahead. Their changes are read one after the other.
 const OPENED_INCREMENTS: usize = 8;

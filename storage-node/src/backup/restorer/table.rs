@@ -2,7 +2,7 @@
 
 use backup_store::{BackupError, Catalog, Store, StoreUrl};
 use placement::{Bucket, BucketRange, ClusterId};
-use proto::v1::{BackupChange, BackupFile, BackupTable};
+use proto::internal::{BackupChange, BackupFile, BackupTable};
 
 use super::{RestoreError, Target};
 use crate::backup::Stores;

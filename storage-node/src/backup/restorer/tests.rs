@@ -1,7 +1,7 @@
 use bytes::Bytes;
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{DropTable, InitCluster, MetaCommand, ShowTable};
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{DropTable, InitCluster, MetaCommand, ShowTable};
 use state_machine::engine::{Changes, StateEngine, StateView};
 use state_machine::keys::{self, KeyRange};
 use state_machine::meta::MetaState;

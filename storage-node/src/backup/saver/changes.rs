@@ -15,9 +15,8 @@ use backup_store::{Catalog, DataFileEncoder, increments};
 use placement::{Bucket, ClusterId, PartitionId, TableId};
 use prost::Message;
 use proto::failure;
-use proto::v1::{
-    BackupChange, BackupFile, Failure, Item, Reason, SaveChangesRequest, SaveChangesResponse, SavedHistory,
-};
+use proto::internal::{BackupChange, BackupFile, SaveChangesRequest, SaveChangesResponse, SavedHistory};
+use proto::v1::{Failure, Item, Reason};
 use state_machine::incremental::UnsavedChanges;
 use state_machine::partition::Descriptor;
 

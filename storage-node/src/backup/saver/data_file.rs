@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use backup_store::{Catalog, DataFileEncoder};
-use proto::v1::BackupFile;
+use proto::internal::BackupFile;
 use state_machine::engine::StateResult;
 
 use super::node_backup::{NodeBackup, SaveError};

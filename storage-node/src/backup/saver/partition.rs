@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use placement::{Bucket, BucketRange, PartitionId, TableId};
-use proto::v1::BucketRun;
+use proto::internal::BucketRun;
 use state_machine::engine::{PinnedState, StateResult};
 use state_machine::keys;
 use state_machine::partition::layout::SHARED_BUCKET;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use placement::{Bucket, BucketRange, TableId};
-use proto::v1::{BackupFile, BucketRun, SaveBucketsResponse};
+use proto::internal::{BackupFile, BucketRun, SaveBucketsResponse};
 
 use super::partition::bucket_run;
 

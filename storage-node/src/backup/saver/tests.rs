@@ -5,11 +5,12 @@ use std::path::Path;
 
 use backup_store::{BackupError, Catalog, DataFileReader, Store};
 use placement::{BucketCount, ClusterId, Revision};
-use proto::v1::meta_command::Command;
-use proto::v1::{
-    BackupFile, BackupManifest, BackupTable, CreateTable, GetRequest, HistorySettings, InitCluster,
-    MetaCommand, NodeList, PutRequest, SaveChangesRequest, SavedHistory, TableEntry, TableSettings,
+use proto::internal::meta_command::Command;
+use proto::internal::{
+    BackupFile, BackupManifest, BackupTable, CreateTable, InitCluster, MetaCommand, NodeList,
+    SaveChangesRequest, SavedHistory,
 };
+use proto::v1::{GetRequest, HistorySettings, PutRequest, TableEntry, TableSettings};
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
 use state_machine::partition::execution::Proposal;
@@ -336,7 +337,7 @@ async fn changes_are_saved_once_and_up_to_a_moment() {
     for partition in PARTITIONS {
         let history = Some(HistorySettings { backup: true, ..HistorySettings::default() });
         let settings = TableSettings { version: 1, history, ..TableSettings::default() };
-        node.host.groups.get(partition).unwrap().configure(settings).await.unwrap();
+        node.host.groups.get(partition).unwrap().configure(settings.into()).await.unwrap();
     }
     node.write_all("first").await;
     let save = async |saved: &[SavedHistory], moment: &'static str| {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use placement::NodeId;
-use proto::v1::meta_command::Command;
-use proto::v1::{NodeState, SetNodeState, StartMoves};
+use proto::internal::meta_command::Command;
+use proto::internal::{SetNodeState, StartMoves};
+use proto::v1::NodeState;
 use state_machine::meta::{MetaState, disks, drain};
 
 use super::Scheduler;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use placement::{NodeId, Partition, PartitionId};
-use proto::v1::change_replicas_request::Step as Asked;
-use proto::v1::meta_command::Command;
-use proto::v1::pending_merge::Stage;
-use proto::v1::{
+use proto::internal::change_replicas_request::Step as Asked;
+use proto::internal::meta_command::Command;
+use proto::internal::pending_merge::Stage;
+use proto::internal::{
     Absorb, AdvanceMerge, ChangeReplicasRequest, ChangeReplicasResponse, Freeze, MetaCommand, StartMoves,
     Thaw,
 };

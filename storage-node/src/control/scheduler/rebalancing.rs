@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::Plan;
+use proto::internal::meta_command::Command;
 use proto::v1::MoveStage;
-use proto::v1::meta_command::Command;
 use state_machine::meta::{MetaState, MoveId, rebalancing};
 use tokio::time::Instant;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use placement::{NodeId, Partition, PartitionId, ReplicaId};
-use proto::v1::change_replicas_request::Step;
-use proto::v1::meta_command::Command;
-use proto::v1::{
+use proto::internal::change_replicas_request::Step;
+use proto::internal::meta_command::Command;
+use proto::internal::{
     BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, ChangeReplicasRequest, GroupReport, RecordRecovery,
 };
 use state_machine::meta::MetaState;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use placement::{BucketRange, NodeId, Partition, PartitionId};
-use proto::v1::change_replicas_request::Step as Asked;
-use proto::v1::meta_command::Command;
-use proto::v1::{ChangeReplicasRequest, GroupReport, RecordSplit, Split, StartSplit};
+use proto::internal::change_replicas_request::Step as Asked;
+use proto::internal::meta_command::Command;
+use proto::internal::{ChangeReplicasRequest, GroupReport, RecordSplit, Split, StartSplit};
 use state_machine::meta::reports::Groups;
 use state_machine::meta::splits::next_splits;
 use state_machine::meta::{MetaState, PendingSplit};
@@ -153,7 +153,7 @@ fn is_stored_by_bucket(report: &GroupReport) -> bool {
 #[cfg(test)]
 mod tests {
     use placement::{Replica, ReplicaId, Role};
-    use proto::v1::ReportRequest;
+    use proto::internal::ReportRequest;
     use state_machine::meta::reports::Reports;
     use state_machine::partition::Descriptor;
 

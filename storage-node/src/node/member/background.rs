@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{NodeState, Revision};
-use proto::v1::RegisterRequest;
+use proto::internal::RegisterRequest;
 use tokio::sync::Notify;
 
 use super::Member;

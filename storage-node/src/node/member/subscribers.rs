@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use placement::NodeId;
 use proto::convert::node_bytes;
-use proto::v1::{AwaitMessagesRequest, ExecuteRequest, ExecuteResponse, Failure, ReportSubscribersRequest};
+use proto::internal::{AwaitMessagesRequest, ExecuteRequest, ExecuteResponse, ReportSubscribersRequest};
+use proto::v1::{Failure, Sequence};
 
 use super::Member;
 use crate::pub_sub::Channels;
@@ -18,9 +19,10 @@ impl Member {
         context: &Context,
         table: &str,
         mut request: ExecuteRequest,
+        identity: (String, Option<Sequence>),
     ) -> Result<ExecuteResponse, Failure> {
         table.clone_into(&mut request.table);
-        let response = self.router.execute(context, request).await?;
+        let response = self.router.execute(context, request, identity).await?;
         if let Some(position) = response.last_message
             && let Ok(table) = self.router.find_table(table).map(|table| table.id)
         {

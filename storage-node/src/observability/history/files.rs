@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use encryption::{Cipher, NONCE_BYTES};
 use prost::Message as _;
-use proto::v1::MetricsStep;
+use proto::internal::MetricsStep;
 
 /// The files with steps of the same length.
 #[derive(Debug)]

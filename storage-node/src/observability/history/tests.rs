@@ -1,7 +1,7 @@
 //! Steps are kept over restarts, and are added up.
 
+use proto::internal::PartitionOperations;
 use proto::latencies;
-use proto::v1::PartitionOperations;
 
 use super::*;
 

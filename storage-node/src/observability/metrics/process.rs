@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proto::v1::{BucketOperations, LoadSample};
+use proto::internal::{BucketOperations, LoadSample};
 use tokio::time::Instant;
 
 use super::Registry;

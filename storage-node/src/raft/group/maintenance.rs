@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 
 use placement::BucketRange;
-use proto::v1::{
-    BuildIndex, Configure, DiskLevel, EnableHistory, Reorder, TableSettings, TrimHistory, TrimSessions,
+use proto::internal::{
+    BuildIndex, Configure, DiskLevel, EnableHistory, PartitionSettings, Reorder, TrimHistory, TrimSessions,
     command,
 };
 use state_machine::engine::StateResult;
@@ -94,7 +94,7 @@ impl Group {
         let keys = due_keys(&*self.engine, descriptor, &(from_ms..=now_ms), MAX_EXPIRED_ITEMS)?;
         if !keys.is_empty() {
             let result = self.propose(WriteRequest::Expire(keys), None).await?;
-            if !matches!(result, CommandResult::Operation(response) if response.result.is_none()) {
+            if !matches!(result, CommandResult::Operation(response) if response.content.is_none()) {
                 return Err(GroupError::Rejected("the partition is frozen, or an item is damaged"));
             }
         }
@@ -118,12 +118,12 @@ impl Group {
 
     /// Whether the group has this version of the table's settings, or a newer one.
     pub fn has_settings(&self, version: u64) -> bool {
-        self.applied.settings().is_some_and(|known| known.version >= version)
+        self.applied.settings().is_some_and(|known| known.table().version >= version)
     }
 
     /// Proposes the table's settings, if the group has older ones or none.
-    pub async fn configure(&self, settings: TableSettings) -> Result<(), GroupError> {
-        if self.has_settings(settings.version) {
+    pub async fn configure(&self, settings: PartitionSettings) -> Result<(), GroupError> {
+        if self.has_settings(settings.table().version) {
             return Ok(());
         }
         let configure = Configure { settings: Some(settings) };
@@ -131,7 +131,7 @@ impl Group {
     }
 
     /// Starts to record changes, if the table keeps any: a watch is about to begin.
-    pub async fn start_history(&self, settings: TableSettings) -> Result<(), GroupError> {
+    pub async fn start_history(&self, settings: PartitionSettings) -> Result<(), GroupError> {
         self.configure(settings).await?;
         if self.applied.is_watchable() {
             return Ok(());
@@ -142,7 +142,7 @@ impl Group {
     /// Proposes the table's settings before the next command, if the group has older ones or none.
     /// Commands after it are checked against them. This happens once for each version;
     /// [`Group::maintain`] repeats it if the proposal fails.
-    pub fn configure_first(&self, version: u64, settings: impl FnOnce() -> TableSettings) {
+    pub fn configure_first(&self, version: u64, settings: impl FnOnce() -> PartitionSettings) {
         if self.proposed_settings_version.fetch_max(version, Ordering::AcqRel) >= version {
             return;
         }
@@ -195,7 +195,11 @@ impl Group {
 
     /// Applies a table's settings as the leader of a group: proposes new settings and trims old
     /// history. A hibernating group has nothing new to trim.
-    pub async fn maintain(&self, settings: TableSettings, limits: HistoryLimits) -> Result<(), GroupError> {
+    pub async fn maintain(
+        &self,
+        settings: PartitionSettings,
+        limits: HistoryLimits,
+    ) -> Result<(), GroupError> {
         if self.applied.is_frozen() {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! Status reports of a replica about its group.
 
 use openraft::async_runtime::watch::WatchReceiver;
-use proto::v1::{FollowerReport, GroupReport};
+use proto::internal::{FollowerReport, GroupReport};
 
 use super::retention::FirstMissing;
 use super::{Freshness, Group};

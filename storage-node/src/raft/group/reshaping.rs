@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use placement::{Epoch, PartitionId};
-use proto::v1::{Freeze, command};
+use proto::internal::{Freeze, command};
 use state_machine::partition::CommandResult;
 
 use super::{Group, GroupError};

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use placement::{Epoch, NodeId, PartitionId};
 use prost::Message;
-use proto::v1::{FetchSnapshotRequest, SnapshotHead};
+use proto::internal::{FetchSnapshotRequest, SnapshotHead};
 use state_machine::engine::{PinnedState, StateError};
 use state_machine::group_state::ranges_of;
 use state_machine::keys::KeyRange;

@@ -8,7 +8,7 @@ use futures::{Stream, TryStreamExt as _};
 use openraft::EntryPayload;
 use placement::PartitionId;
 use prost::Message as _;
-use proto::v1::{CommandBatch, GroupReport, command};
+use proto::internal::{CommandBatch, GroupReport, command};
 use state_machine::LogPosition;
 use state_machine::group_state::{Bootstrap, GroupState};
 use state_machine::meta::MetaState;
@@ -18,7 +18,7 @@ use crate::raft::Group;
 use crate::raft::type_config::position_of;
 
 impl Groups {
-    /// Describes all replicas, as [`proto::v1::InventoryResponse`] needs them.
+    /// Describes all replicas, as [`proto::internal::InventoryResponse`] needs them.
     pub async fn inventory(&self) -> io::Result<Vec<GroupReport>> {
         let mut replicas = Vec::new();
         for group in self.all() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{PartitionId, ReplicaId};
-use proto::v1::SnapshotHead;
+use proto::internal::SnapshotHead;
 use tokio::sync::oneshot;
 
 use super::copies::unfit;

@@ -16,10 +16,11 @@ use std::sync::Arc;
 use placement::{PartitionId, Revision};
 use prost::Message as _;
 use proto::failure::{self, rejected};
-use proto::v1::{
-    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, DropTable, Failure, MetaCommand,
-    Reason, SkipIds, SkipVersions, command, meta_command,
+use proto::internal::{
+    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, DropTable, MetaCommand, SkipIds,
+    SkipVersions, command, meta_command,
 };
+use proto::v1::{Failure, Reason};
 
 use super::split::CreationGuard;
 use super::{Groups, GroupsError};

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use placement::{BucketRange, Epoch, PartitionId, ReplicaId, Revision};
 use prost::Message;
 use proto::convert;
-use proto::v1::Origin;
+use proto::internal::Origin;
 use state_machine::engine::{Changes, StateError, StateResult, StateView};
 use state_machine::group_state::Bootstrap;
 use state_machine::keys::{self, GroupRecord, KeyRange};

@@ -158,7 +158,7 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for PeekedConnection<C> {
 #[cfg(test)]
 mod tests {
     use futures::stream;
-    use proto::v1::message::Body;
+    use proto::internal::message::Body;
     use tokio::io::{DuplexStream, duplex};
     use tokio::sync::mpsc;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use placement::NodeId;
-use proto::v1::message::Body;
-use proto::v1::{Hello, Message};
+use proto::internal::message::Body;
+use proto::internal::{Hello, Message};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 

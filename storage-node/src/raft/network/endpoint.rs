@@ -8,7 +8,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
-use proto::v1::SnapshotHead;
+use proto::internal::SnapshotHead;
 
 use super::snapshot_files::{ReceivedFiles, SnapshotFiles};
 use crate::raft::type_config::{SnapshotMeta, TypeConfig, Vote};

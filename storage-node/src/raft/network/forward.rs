@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::NodeId;
-use proto::v1::message::Body;
-use proto::v1::{ForwardRequest, ForwardResponse};
+use proto::internal::message::Body;
+use proto::internal::{ForwardRequest, ForwardResponse};
 
 use super::connection::ConnectionKind;
 use super::peer_stream::CallError;

@@ -14,12 +14,13 @@ use futures::StreamExt;
 use openraft::raft::AppendEntriesRequest;
 use placement::{ClusterId, NodeId};
 use prost::Message as _;
-use proto::v1::error_detail::Detail;
-use proto::v1::message::Body;
-use proto::v1::{
-    AppendRequest, AppendResponse, Failure, ForwardResponse, Hello, Message, Operation, Reason, Rejected,
-    SnapshotChunk, SnapshotOffer, SnapshotOfferResponse, SnapshotResponse, WrongCluster,
+use proto::internal::message::Body;
+use proto::internal::{
+    AppendRequest, AppendResponse, ForwardResponse, Hello, Message, Rejected, SnapshotChunk, SnapshotOffer,
+    SnapshotOfferResponse, SnapshotResponse,
 };
+use proto::v1::error_detail::Detail;
+use proto::v1::{Failure, Operation, Reason, WrongCluster};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;

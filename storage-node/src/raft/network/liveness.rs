@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use placement::NodeId;
-use proto::v1::{DiskLevel, message::Body};
-use proto::v1::{Ping, Pong};
+use proto::internal::{DiskLevel, Ping, Pong, message::Body};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::v1::message::Body;
-use proto::v1::{AppendResponse, Frame, Message};
+use proto::internal::message::Body;
+use proto::internal::{AppendResponse, Frame, Message};
 use tokio::sync::{mpsc, oneshot};
 
 use super::large_appends::LargeAppends;
@@ -220,7 +220,7 @@ impl Drop for Call {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use proto::v1::{ForwardRequest, ForwardResponse};
+    use proto::internal::{ForwardRequest, ForwardResponse};
 
     use super::*;
     use crate::raft::network::send_queue::QueueLimits;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
-use proto::v1::DiskLevel;
-use proto::v1::peer_client::PeerClient;
+use proto::internal::DiskLevel;
+use proto::internal::peer_client::PeerClient;
 use tokio::sync::Semaphore;
 use tonic::transport::Channel;
 

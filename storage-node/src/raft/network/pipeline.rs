@@ -27,8 +27,8 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use proto::v1::PipelineEnd;
-use proto::v1::message::Body;
+use proto::internal::PipelineEnd;
+use proto::internal::message::Body;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Sleep};
 

@@ -16,8 +16,8 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::type_config::alias::SnapshotOf;
-use proto::v1::AppendRequest;
-use proto::v1::message::Body;
+use proto::internal::AppendRequest;
+use proto::internal::message::Body;
 use tokio::time::Instant;
 
 use super::connection::{ConnectionKind, PeerConnection, Route, backoff};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use proto::v1::peer_client::PeerClient;
-use proto::v1::peer_server::{Peer, PeerServer};
+use proto::internal::peer_client::PeerClient;
+use proto::internal::peer_server::{Peer, PeerServer};
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tower::service_fn;
 

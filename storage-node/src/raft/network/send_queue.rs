@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use futures::Stream;
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::v1::{Frame, Hello, Message};
+use proto::internal::{Frame, Hello, Message};
 
 use super::counters::Counters;
 use crate::memory::Reservation;
@@ -204,7 +204,7 @@ impl Drop for Frames {
 mod tests {
     use bytes::Bytes;
     use futures::{FutureExt, StreamExt};
-    use proto::v1::{AppendRequest, message::Body};
+    use proto::internal::{AppendRequest, message::Body};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt};
 use placement::NodeId;
-use proto::v1::{FetchSnapshotRequest, SnapshotChunk, SnapshotHead};
+use proto::internal::{FetchSnapshotRequest, SnapshotChunk, SnapshotHead};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use encryption::{Cipher, DataFile};
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use placement::NodeId;
-use proto::v1::snapshot_chunk::Chunk;
-use proto::v1::{SnapshotChunk, SnapshotFile, SnapshotHead, SnapshotResponse};
+use proto::internal::snapshot_chunk::Chunk;
+use proto::internal::{SnapshotChunk, SnapshotFile, SnapshotHead, SnapshotResponse};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::connection::Route;

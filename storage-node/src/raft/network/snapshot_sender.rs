@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use encryption::{Cipher, DataFile};
 use placement::NodeId;
-use proto::v1::message::Body;
-use proto::v1::snapshot_chunk::Chunk;
-use proto::v1::{SnapshotChunk, SnapshotEnd, SnapshotFile, SnapshotHead, SnapshotOffer};
+use proto::internal::message::Body;
+use proto::internal::snapshot_chunk::Chunk;
+use proto::internal::{SnapshotChunk, SnapshotEnd, SnapshotFile, SnapshotHead, SnapshotOffer};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

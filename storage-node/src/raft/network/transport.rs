@@ -19,8 +19,8 @@ use futures::future::{BoxFuture, MaybeDone};
 use futures::{FutureExt as _, Stream, StreamExt};
 use placement::NodeId;
 use prost::Message as _;
-use proto::v1::message::Body;
-use proto::v1::{Frame, Message, Rejected};
+use proto::internal::message::Body;
+use proto::internal::{Frame, Message, Rejected};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -314,7 +314,7 @@ fn encode_frame(frame: &Frame, into: &mut BytesMut) {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{AppendRequest, Hello};
+    use proto::internal::{AppendRequest, Hello};
     use tokio::io::{DuplexStream, duplex};
 
     use super::*;

@@ -5,7 +5,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use proto::v1::{self, append_response, transfer_response};
+use proto::internal::{self, append_response, transfer_response};
 use state_machine::membership::{InvalidMembership, MembershipRecord};
 
 use crate::raft::entry::{BadEntry, decode_entry, encode_entry, membership_in, membership_out};
@@ -27,9 +27,9 @@ pub enum BadMessage {
     SnapshotMeta(#[from] InvalidMembership),
 }
 
-pub fn encode_vote(vote: &Vote) -> v1::Vote {
+pub fn encode_vote(vote: &Vote) -> internal::Vote {
     let leader = vote.leader_id();
-    v1::Vote {
+    internal::Vote {
         term: leader.term,
         replica: leader.voted_for,
         has_replica: true,
@@ -37,7 +37,7 @@ pub fn encode_vote(vote: &Vote) -> v1::Vote {
     }
 }
 
-pub fn decode_vote(vote: Option<v1::Vote>) -> Result<Vote, BadMessage> {
+pub fn decode_vote(vote: Option<internal::Vote>) -> Result<Vote, BadMessage> {
     let vote = vote.ok_or(BadMessage::Missing("vote"))?;
     if !vote.has_replica {
         return Err(BadMessage::Missing("replica in its vote"));
@@ -49,11 +49,11 @@ pub fn decode_vote(vote: Option<v1::Vote>) -> Result<Vote, BadMessage> {
     })
 }
 
-pub fn encode_log_id(id: &LogId) -> v1::LogId {
-    v1::LogId { term: **id.committed_leader_id(), index: id.index() }
+pub fn encode_log_id(id: &LogId) -> internal::LogId {
+    internal::LogId { term: **id.committed_leader_id(), index: id.index() }
 }
 
-pub fn decode_log_id(id: v1::LogId) -> LogId {
+pub fn decode_log_id(id: internal::LogId) -> LogId {
     LogId::new_term_index(id.term, id.index)
 }
 
@@ -61,8 +61,8 @@ pub fn encode_append(
     append: &AppendEntriesRequest<TypeConfig>,
     pipeline: u64,
     place: u64,
-) -> v1::AppendRequest {
-    v1::AppendRequest {
+) -> internal::AppendRequest {
+    internal::AppendRequest {
         vote: Some(encode_vote(&append.vote)),
         previous: append.prev_log_id.as_ref().map(encode_log_id),
         leader_commit: append.leader_commit.as_ref().map(encode_log_id),
@@ -73,7 +73,9 @@ pub fn encode_append(
     }
 }
 
-pub fn decode_append(append: v1::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, BadMessage> {
+pub fn decode_append(
+    append: internal::AppendRequest,
+) -> Result<AppendEntriesRequest<TypeConfig>, BadMessage> {
     Ok(AppendEntriesRequest {
         vote: decode_vote(append.vote)?,
         prev_log_id: append.previous.map(decode_log_id),
@@ -86,7 +88,7 @@ pub fn decode_append(append: v1::AppendRequest) -> Result<AppendEntriesRequest<T
 pub fn encode_append_result(
     pipeline: u64,
     result: Result<AppendResult<TypeConfig>, String>,
-) -> v1::AppendResponse {
+) -> internal::AppendResponse {
     use append_response::Outcome;
     let outcome = match result {
         Ok(Ok(Some(flushed))) => Outcome::Flushed(encode_log_id(&flushed)),
@@ -96,11 +98,11 @@ pub fn encode_append_result(
         Ok(Err(AppendError::HigherVote(vote))) => Outcome::HigherVote(encode_vote(&vote)),
         Err(why) => Outcome::Broken(why),
     };
-    v1::AppendResponse { pipeline, outcome: Some(outcome), ..v1::AppendResponse::default() }
+    internal::AppendResponse { pipeline, outcome: Some(outcome), ..internal::AppendResponse::default() }
 }
 
 pub fn decode_append_result(
-    answer: v1::AppendResponse,
+    answer: internal::AppendResponse,
 ) -> Result<Result<AppendResult<TypeConfig>, String>, BadMessage> {
     use append_response::Outcome;
     Ok(match answer.outcome.ok_or(BadMessage::Missing("outcome"))? {
@@ -112,15 +114,15 @@ pub fn decode_append_result(
     })
 }
 
-pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> v1::VoteRequest {
-    v1::VoteRequest {
+pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> internal::VoteRequest {
+    internal::VoteRequest {
         vote: Some(encode_vote(&request.vote)),
         last: request.last_log_id.as_ref().map(encode_log_id),
         transfer_from: request.leadership_transfer_from.as_ref().map(encode_vote),
     }
 }
 
-pub fn decode_vote_request(request: v1::VoteRequest) -> Result<VoteRequest<TypeConfig>, BadMessage> {
+pub fn decode_vote_request(request: internal::VoteRequest) -> Result<VoteRequest<TypeConfig>, BadMessage> {
     let mut decoded = VoteRequest::new(decode_vote(request.vote)?, request.last.map(decode_log_id));
     decoded.leadership_transfer_from =
         request.transfer_from.map(|from| decode_vote(Some(from))).transpose()?;
@@ -128,8 +130,8 @@ pub fn decode_vote_request(request: v1::VoteRequest) -> Result<VoteRequest<TypeC
 }
 
 /// Encodes the response to a vote request.
-pub fn encode_vote_response(answer: &VoteResponse<TypeConfig>) -> v1::VoteResponse {
-    v1::VoteResponse {
+pub fn encode_vote_response(answer: &VoteResponse<TypeConfig>) -> internal::VoteResponse {
+    internal::VoteResponse {
         vote: Some(encode_vote(&answer.vote)),
         granted: answer.vote_granted,
         last: answer.last_log_id.as_ref().map(encode_log_id),
@@ -137,13 +139,13 @@ pub fn encode_vote_response(answer: &VoteResponse<TypeConfig>) -> v1::VoteRespon
 }
 
 /// Decodes the response to a vote request.
-pub fn decode_vote_response(answer: v1::VoteResponse) -> Result<VoteResponse<TypeConfig>, BadMessage> {
+pub fn decode_vote_response(answer: internal::VoteResponse) -> Result<VoteResponse<TypeConfig>, BadMessage> {
     Ok(VoteResponse::new(decode_vote(answer.vote)?, answer.last.map(decode_log_id), answer.granted))
 }
 
 /// Encodes a leadership transfer.
-pub fn encode_transfer(request: &TransferLeaderRequest<TypeConfig>) -> v1::TransferRequest {
-    v1::TransferRequest {
+pub fn encode_transfer(request: &TransferLeaderRequest<TypeConfig>) -> internal::TransferRequest {
+    internal::TransferRequest {
         from_leader: Some(encode_vote(request.from_leader())),
         to_replica: *request.to_node_id(),
         last: request.last_log_id().map(encode_log_id),
@@ -152,14 +154,14 @@ pub fn encode_transfer(request: &TransferLeaderRequest<TypeConfig>) -> v1::Trans
 
 /// Decodes a leadership transfer.
 pub fn decode_transfer(
-    request: v1::TransferRequest,
+    request: internal::TransferRequest,
 ) -> Result<TransferLeaderRequest<TypeConfig>, BadMessage> {
     let from = decode_vote(request.from_leader)?;
     Ok(TransferLeaderRequest::new(from, request.to_replica, request.last.map(decode_log_id)))
 }
 
 /// Encodes the result of a leadership transfer.
-pub fn encode_transfer_result(answer: &TransferLeaderResponse<TypeConfig>) -> v1::TransferResponse {
+pub fn encode_transfer_result(answer: &TransferLeaderResponse<TypeConfig>) -> internal::TransferResponse {
     use transfer_response::Outcome;
     let outcome = match answer {
         Ok(()) => Outcome::Ok(true),
@@ -169,12 +171,12 @@ pub fn encode_transfer_result(answer: &TransferLeaderResponse<TypeConfig>) -> v1
         }
         Err(TransferLeaderError::LogNotFlushed { actual: None, .. }) => Outcome::NothingFlushed(true),
     };
-    v1::TransferResponse { outcome: Some(outcome) }
+    internal::TransferResponse { outcome: Some(outcome) }
 }
 
 /// Decodes the result of a leadership transfer. The expected values come from the request.
 pub fn decode_transfer_result(
-    answer: v1::TransferResponse,
+    answer: internal::TransferResponse,
     request: &TransferLeaderRequest<TypeConfig>,
 ) -> Result<TransferLeaderResponse<TypeConfig>, BadMessage> {
     use transfer_response::Outcome;
@@ -268,8 +270,11 @@ mod tests {
 
     #[test]
     fn a_message_without_a_vote_is_rejected() {
-        assert!(matches!(decode_append(v1::AppendRequest::default()), Err(BadMessage::Missing("vote"))));
-        assert!(matches!(decode_vote(Some(v1::Vote::default())), Err(BadMessage::Missing(_))));
+        assert!(matches!(
+            decode_append(internal::AppendRequest::default()),
+            Err(BadMessage::Missing("vote"))
+        ));
+        assert!(matches!(decode_vote(Some(internal::Vote::default())), Err(BadMessage::Missing(_))));
     }
 
     #[test]

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use placement::PartitionId;
-use proto::v1::{Command, CommandBatch, Failure, Reason, Result as OperationResult, command};
+use proto::internal::{Command, CommandBatch, PartitionResponse, command};
+use proto::v1::{Failure, Reason};
 use state_machine::engine::{StateEngine, StateError};
 use state_machine::partition::execution::{
     Bounds, EvaluatedEntry, Evaluator, Host, Interruption, PinnedPartition, Tier, WriteRequest,
@@ -66,7 +67,7 @@ pub(super) struct TierMemory {
 pub(super) struct Receivers {
     proposals: Vec<QueuedProposal>,
     /// Their responses if they are writes, and if their effects are applied.
-    responses: Vec<OperationResult>,
+    responses: Vec<PartitionResponse>,
 }
 
 /// All that an evaluation takes to another thread.

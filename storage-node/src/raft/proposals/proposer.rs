@@ -9,8 +9,8 @@ use futures::FutureExt;
 use futures::stream::{FuturesOrdered, FuturesUnordered, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use placement::TableId;
-use proto::v1::effects::Base;
-use proto::v1::{CommandBatch, DiskLevel, command};
+use proto::internal::effects::Base;
+use proto::internal::{CommandBatch, DiskLevel, command};
 use state_machine::partition::execution::{NoSpace, Proposal, WriteRequest};
 use tokio::time::{Instant, sleep_until, timeout};
 

@@ -58,7 +58,8 @@ impl Turns {
 mod tests {
     use std::time::Duration;
 
-    use proto::v1::{EnableHistory, PutRequest, command};
+    use proto::internal::{EnableHistory, command};
+    use proto::v1::PutRequest;
     use state_machine::partition::execution::{Proposal, WriteRequest};
     use tokio::time::advance;
 
@@ -72,8 +73,8 @@ mod tests {
 
     fn push(proposals: &Proposals, users: &[UserId]) {
         for user in users {
-            let operation = PutRequest::default().into();
-            let write = WriteRequest::Operation { operation, user: user.0, no_space: None };
+            let request = PutRequest::default().into();
+            let write = WriteRequest::Operation { request, user: user.0, no_space: None };
             drop(proposals.push(write.into(), None, None));
         }
     }

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use placement::PartitionId;
-use proto::v1::{IndexReport, TableSettings, index_status};
+use proto::internal::{IndexReport, PartitionSettings};
+use proto::v1::index_status;
 use state_machine::group_state::GroupState;
 use state_machine::keys::KeyRange;
 use state_machine::meta::MetaState;
@@ -24,7 +25,7 @@ use crate::raft::waiters::Waiters;
 pub struct AppliedState {
     progress: RwLock<Progress>,
     descriptor: RwLock<Option<Descriptor>>,
-    settings: RwLock<Option<TableSettings>>,
+    settings: RwLock<Option<PartitionSettings>>,
     /// The progress of the partition's indexes.
     indexes: RwLock<Vec<IndexReport>>,
     /// Recent changes, for watchers.
@@ -109,7 +110,7 @@ impl AppliedState {
     }
 
     /// The settings of the partition's table. None until the group has received them.
-    pub fn settings(&self) -> Option<TableSettings> {
+    pub fn settings(&self) -> Option<PartitionSettings> {
         self.settings.read().clone()
     }
 
@@ -120,7 +121,7 @@ impl AppliedState {
 
     /// The version of the table's settings; 0 without settings.
     pub fn settings_version(&self) -> u64 {
-        self.settings.read().as_ref().map_or(0, |settings| settings.version)
+        self.settings.read().as_ref().map_or(0, |settings| settings.table().version)
     }
 
     /// The progress of each index.

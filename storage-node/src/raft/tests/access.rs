@@ -6,13 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::TableName;
 use prost::Message;
+use proto::internal::{ForwardRequest, IndexPosition, PartitionRequest};
 use proto::v1::credential::Kind;
 use proto::v1::interest::Which;
-use proto::v1::{
-    BeginWatch, Credential, ForwardRequest, GetRequest, Grant, IndexPosition, Interest, Operation, Reason,
-    ScanRequest, User,
-};
-use proto::{Code, ResultKind, Right};
+use proto::v1::{BeginWatch, Credential, GetRequest, Grant, Interest, Reason, ScanRequest, User};
+use proto::{Code, Right, TypedOperation as _};
 use state_machine::access::{AccessPolicy, Login, SecurityMode};
 use state_machine::meta::MapCache;
 use tokio::sync::watch;
@@ -133,10 +131,10 @@ async fn a_forwarded_operation_is_not_checked_again() {
     let get = GetRequest { table: "orders".to_owned(), key: "a:1".into(), ..GetRequest::default() };
     let denied = router.run(&ann(), get.clone()).await.unwrap_err();
     assert_eq!(denied.status_code(), Code::PermissionDenied);
-    let operation = Operation::from(GetRequest { table: String::new(), ..get }).encode_to_vec().into();
+    let operation = PartitionRequest::from(GetRequest { table: String::new(), ..get }).encode_to_vec().into();
     let timeout_ms = DEADLINE.as_millis() as u64;
     let request = ForwardRequest { operation, timeout_ms, partition: PARENT.0, ..ForwardRequest::default() };
-    let result = router.run_forwarded(request).await;
-    assert!(matches!(&result, Ok(ResultKind::Get(found)) if found.item.is_some()), "{result:?}");
+    let result = router.run_forwarded(request).await.and_then(GetRequest::response);
+    assert!(matches!(&result, Ok(found) if found.item.is_some()), "{result:?}");
     world.stop().await;
 }

@@ -11,10 +11,9 @@ use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;
 use prost::Message;
+use proto::internal::{BuildIndex, Command, CommandBatch, Configure, Reorder, command};
 use proto::v1::history_settings::Keep;
-use proto::v1::{
-    BuildIndex, Command, CommandBatch, Configure, HistorySettings, Reorder, TableSettings, command,
-};
+use proto::v1::{HistorySettings, TableSettings};
 use state_machine::engine::StateView;
 use state_machine::group_state::Bootstrap;
 use state_machine::memory::MemoryState;
@@ -78,7 +77,7 @@ async fn a_watch_notices_changes_that_were_not_recorded() {
     let configure = |version, keep: Keep| {
         let history = HistorySettings { keep: keep.into(), ..HistorySettings::default() };
         let settings = TableSettings { version, history: Some(history), ..TableSettings::default() };
-        command::Command::Configure(Configure { settings: Some(settings) })
+        command::Command::Configure(Configure { settings: Some(settings.into()) })
     };
     let bootstrap = Bootstrap::Partition(descriptor());
     let mut machine = StateMachine::load(GROUP, bootstrap, MemoryState::new()).unwrap();

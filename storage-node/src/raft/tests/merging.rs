@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use placement::PartitionId;
 use proto::ResultKind;
-use proto::v1::meta_command::Command;
-use proto::v1::pending_merge::Stage;
-use proto::v1::{Absorb, AdvanceMerge, DropTable, Freeze, MoveStage, StartMerge, StartMoves, Thaw, command};
+use proto::internal::meta_command::Command;
+use proto::internal::pending_merge::Stage;
+use proto::internal::{Absorb, AdvanceMerge, DropTable, Freeze, StartMerge, StartMoves, Thaw, command};
+use proto::v1::MoveStage;
 use state_machine::engine::StateEngine;
 use state_machine::partition::CommandResult;
 
@@ -51,7 +52,7 @@ impl TestCluster {
         assert!(leader.applied().is_frozen());
         let rejected = leader.propose(put(&key_of(UPPER), "rejected"), None).await.unwrap();
         let CommandResult::Operation(rejected) = rejected else { panic!("{rejected:?}") };
-        assert!(matches!(rejected.result, Some(ResultKind::Failure(_))), "{rejected:?}");
+        assert!(matches!(rejected.result(), Some(ResultKind::Failure(_))), "{rejected:?}");
         self.advance(Stage::Freezing, Stage::Thawing, 0);
         let thaw = Thaw { epoch: self.meta.epoch_once_thawed(UPPER).0 };
         let leader = self.leader(UPPER).await;
@@ -68,11 +69,11 @@ impl TestCluster {
             expected_revision: 0,
         }));
         let id = self.meta.active_moves().next().unwrap().id;
-        self.apply_meta(Command::AdvanceMove(proto::v1::AdvanceMove {
+        self.apply_meta(Command::AdvanceMove(proto::internal::AdvanceMove {
             id: id.0,
             from: MoveStage::Queued.into(),
             to: MoveStage::CatchingUp.into(),
-            ..proto::v1::AdvanceMove::default()
+            ..proto::internal::AdvanceMove::default()
         }));
         self.settle().await;
         let learner = self.meta.move_record(id).unwrap().new_replica.unwrap();

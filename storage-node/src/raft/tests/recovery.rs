@@ -9,7 +9,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use placement::{ReplicaId, Revision};
 use prost::Message;
-use proto::v1::{BecomeOnlyVoterRequest, Command, CommandBatch};
+use proto::internal::{BecomeOnlyVoterRequest, Command, CommandBatch};
 use state_machine::LogPosition;
 
 use super::host::Host;

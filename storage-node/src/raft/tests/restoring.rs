@@ -7,12 +7,13 @@ use backup_store::{Catalog, DataFileEncoder, Store};
 use bytes::Bytes;
 use placement::{Bucket, BucketCount, Move, PartitionId};
 use prost::Message;
-use proto::v1::backup_change::Change;
-use proto::v1::meta_command::Command;
-use proto::v1::{
-    AdvanceMove, BackupChange, BackupFile, BackupIncrement, BackupManifest, BackupTable, ContentKind,
-    CreateTable, Item, MoveStage, NodeList, RestoreTable, ShowTable, StartMoves, TableEntry, TableRestore,
+use proto::internal::backup_change::Change;
+use proto::internal::meta_command::Command;
+use proto::internal::{
+    AdvanceMove, BackupChange, BackupFile, BackupIncrement, BackupManifest, BackupTable, CreateTable,
+    NodeList, RestoreTable, ShowTable, StartMoves,
 };
+use proto::v1::{ContentKind, Item, MoveStage, TableEntry, TableRestore};
 use state_machine::item::StoredItem;
 use state_machine::partition::read::{ReadResult, read_key};
 use tempfile::TempDir;

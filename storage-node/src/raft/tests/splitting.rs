@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::{Bucket, BucketCount, PartitionId, ReplicaId};
 use proto::ResultKind;
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{
     CreateTable, InitCluster, MetaCommand, NodeList, RecordSplit, RegisterNode, Split, StartMoves,
-    StartSplit, TableSettings, command,
+    StartSplit, command,
 };
+use proto::v1::TableSettings;
 use state_machine::engine::StateEngine;
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
@@ -140,7 +141,7 @@ impl TestCluster {
             let leader = self.leader(group).await;
             match leader.propose(put(key, value), None).await {
                 Ok(CommandResult::Operation(done)) => {
-                    assert!(matches!(done.result, Some(ResultKind::Put(_))), "{key}: {done:?}");
+                    assert!(matches!(done.result(), Some(ResultKind::Put(_))), "{key}: {done:?}");
                     return;
                 }
                 Err(GroupError::Unavailable | GroupError::NotLeader(_)) if clock::now() < deadline => {}
@@ -264,7 +265,7 @@ async fn both_partitions_work_after_a_split() {
 
     let lost = leader.propose(put(&key_of(CHILD), "x"), None).await.unwrap();
     let CommandResult::Operation(lost) = lost else { panic!("{lost:?}") };
-    assert!(matches!(lost.result, Some(ResultKind::Failure(_))), "{lost:?}");
+    assert!(matches!(lost.result(), Some(ResultKind::Failure(_))), "{lost:?}");
     write_all(&world, &mut written, "between", true).await;
     let since = leader.applied().descriptor().unwrap().reshaped_at;
     world.record_split(since);
@@ -389,11 +390,11 @@ async fn a_replica_added_after_a_split_does_not_change_keys_of_the_other_partiti
             let record = world.meta.active_moves().find(|record| record.partition() == group).unwrap();
             (record.id, record.stage)
         };
-        world.apply_meta(Command::AdvanceMove(proto::v1::AdvanceMove {
+        world.apply_meta(Command::AdvanceMove(proto::internal::AdvanceMove {
             id: id.0,
             from: from.into(),
             to: proto::v1::MoveStage::CatchingUp.into(),
-            ..proto::v1::AdvanceMove::default()
+            ..proto::internal::AdvanceMove::default()
         }));
         world.settle().await;
         let learner = world.meta.move_record(id).unwrap().new_replica.unwrap();
@@ -496,7 +497,7 @@ async fn a_node_that_was_down_during_two_splits_receives_a_snapshot() {
     let deadline = clock::now() + step_timeout();
     while world.hosts[away].applied(CHILD).is_none() {
         assert!(clock::now() < deadline, "the replica has received nothing");
-        leader.maintain(TableSettings::default(), HISTORY_LIMITS).await.unwrap();
+        leader.maintain(TableSettings::default().into(), HISTORY_LIMITS).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     world.stop().await;

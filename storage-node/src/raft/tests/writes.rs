@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use proto::v1::{PutRequest, Retry, TableSettings};
+use proto::internal::{PartitionRequest, Retry};
+use proto::v1::{PutRequest, TableSettings};
 use state_machine::memory::MemoryState;
 use state_machine::partition::execution::{MAX_SMALL_MEMORY_BYTES, Proposal, WriteRequest};
 use state_machine::partition::sessions::SESSION_TTL_MS;
@@ -45,7 +46,7 @@ async fn a_write_that_waits_for_memory_delays_no_other_user() {
         ..PutRequest::default()
     };
     let large =
-        WriteRequest::Operation { operation: large.into(), user: UserId::named(b"eve").0, no_space: None };
+        WriteRequest::Operation { request: large.into(), user: UserId::named(b"eve").0, no_space: None };
     let large = site.group.propose(large, None);
     tokio::time::timeout(DEADLINE, site.group.propose(put("key", "small"), None)).await.unwrap().unwrap();
     assert_eq!(site.value("key").unwrap(), "small");
@@ -58,14 +59,14 @@ async fn a_write_that_waits_for_memory_delays_no_other_user() {
 async fn a_limited_history_drops_its_oldest_changes_only_for_new_ones() {
     let site = leader().await;
     let settings = TableSettings { version: 1, ..TableSettings::default() };
-    site.group.configure(settings.clone()).await.unwrap();
+    site.group.configure(settings.clone().into()).await.unwrap();
     let value = "x".repeat(1 << 20);
     let first_kept_after = async |writes: usize, growth| {
         site.group.limit_history_growth(growth).unwrap();
         for _ in 0..writes {
             write(&site, "key", &value).await;
         }
-        site.group.maintain(settings.clone(), HISTORY_LIMITS).await.unwrap();
+        site.group.maintain(settings.clone().into(), HISTORY_LIMITS).await.unwrap();
         site.group.applied().progress().history_from
     };
     let first = first_kept_after(4, None).await;
@@ -79,8 +80,11 @@ async fn the_sessions_of_an_idle_partition_are_dropped_once_they_have_expired() 
     let site = leader().await;
     for client in 0..200 {
         let retry = Some(Retry { client: vec![client; 16].into(), sequence: 1, ..Retry::default() });
-        let put = PutRequest { key: "key".into(), retry, ..PutRequest::default() };
-        site.group.propose(Proposal::operation(put), None).await.unwrap();
+        let put = PutRequest { key: "key".into(), ..PutRequest::default() };
+        site.group
+            .propose(Proposal::operation(PartitionRequest { retry, ..put.into() }), None)
+            .await
+            .unwrap();
     }
     assert_eq!(site.group.applied().sessions().count, 200);
     CLOCK_MS.set(1 + SESSION_TTL_MS);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use proto::v1::GroupReport;
+use proto::internal::GroupReport;
 use state_machine::engine::{StateEngine, StateResult};
 use state_machine::keys::KeyRange;
 

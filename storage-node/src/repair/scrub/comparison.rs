@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures::future::join_all;
 use placement::{NodeId, PartitionId};
-use proto::v1::{
-    DigestRangeRequest, DigestRangeResponse, DigestRef, EndDigestRequest, Failure, KeepDifferencesRequest,
+use proto::internal::{
+    DigestRangeRequest, DigestRangeResponse, DigestRef, EndDigestRequest, KeepDifferencesRequest,
 };
+use proto::v1::Failure;
 use state_machine::meta::scrub::{self, Agreement, Comparison};
 
 use super::{ATTEMPTS, RETRY_DELAY, STEP_TIMEOUT, Scrubber};

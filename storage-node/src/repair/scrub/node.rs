@@ -13,10 +13,11 @@ use bytes::Bytes;
 use encryption::{Cipher, DataFile};
 use placement::PartitionId;
 use proto::failure;
-use proto::v1::{
-    Digest, DigestRangeRequest, DigestRangeResponse, DigestRef, EndDigestRequest, Failure, Item,
-    KeepDifferencesRequest, KeyDigest, VerifyFileRequest, VerifyFileResponse, command,
+use proto::internal::{
+    Digest, DigestRangeRequest, DigestRangeResponse, DigestRef, EndDigestRequest, KeepDifferencesRequest,
+    KeyDigest, VerifyFileRequest, VerifyFileResponse, command,
 };
+use proto::v1::{Failure, Item};
 use state_machine::engine::StateResult;
 use state_machine::group_state::ranges_of;
 use state_machine::keys::KeyRange;

@@ -14,8 +14,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use placement::empty_key::stored_key;
 use prost::Message;
-use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason};
-use proto::{OperationKind, ResultKind};
+use proto::TypedOperation as _;
+use proto::internal::{ExecuteRequest, ExecuteResponse, PartitionRequest};
+use proto::v1::{Failure, Reason};
 use state_machine::engine::{PinnedState, StateEngine, StateResult, StateView};
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution::{self, Host, Interruption, NoSpace, ReadView, Tier, WriteRequest};
@@ -47,7 +48,7 @@ const AWAITED_WORD_BYTES: usize = 288;
 
 /// The result of a read on a thread that must not block.
 enum Read {
-    Done(ResultKind),
+    Done(ExecuteResponse),
     NeedsWrite,
     /// It must run on another thread, on this state.
     WouldBlock(Snapshot),
@@ -68,22 +69,23 @@ pub(super) fn begin(
     router: &Router,
     group: &Arc<Group>,
     permit: &Permit,
-    request: Box<ExecuteRequest>,
+    whole: PartitionRequest,
     no_space: Option<Box<NoSpace>>,
     deadline: Instant,
 ) -> PendingResult {
     let fail = |error| std::future::ready(Err(error)).boxed();
     let Some(owned) = group.applied().descriptor() else { return fail(LocalError::WrongEpoch) };
-    let writes = request.environment.as_ref().is_some_and(|environment| environment.writes);
+    let writes = whole.is_write();
     let group = Arc::clone(group);
     let scripts = Arc::clone(router.scripts());
     let subscribers = Arc::clone(&router.parts.subscribers);
     let permit = permit.clone();
     async move {
-        let awaited_keys = awaited_keys(&request);
+        let request = whole.execute().expect("the caller has checked the type of the request");
+        let awaited_keys = awaited_keys(request);
         let _memory = match awaited_keys.is_empty() {
             true => None,
-            false => Some(reserve_wait(&group, &request, permit.user().holder(Purpose::Waits(owned.table)))?),
+            false => Some(reserve_wait(&group, request, permit.user().holder(Purpose::Waits(owned.table)))?),
         };
         let waiters = group.applied().waiters();
         let waiter =
@@ -92,10 +94,10 @@ pub(super) fn begin(
         let began = clock::now();
         let wait_until = deadline.min(began + Duration::from_millis(request.block_ms));
         // An earlier attempt may have popped an element. Only the log tells.
-        let is_first_attempt = request.retry.as_ref().is_none_or(|retry| retry.attempt == 0);
+        let is_first_attempt = whole.retry.as_ref().is_none_or(|retry| retry.attempt == 0);
         let mut outcome = None;
         if !writes || waiter.is_some() && is_first_attempt {
-            let read = timeout_at(deadline, read(&group, &request, permit.user())).await;
+            let read = timeout_at(deadline, read(&group, request, permit.user())).await;
             outcome = read
                 .map_err(|_| LocalError::Failed(deadline_exceeded()))?
                 .map_err(|error| error.or_other_replica(&group))?;
@@ -115,11 +117,7 @@ pub(super) fn begin(
                     }
                 }
                 group.operations.count_commands(&owned, &request.commands, request.encoded_len());
-                let write = WriteRequest::Operation {
-                    operation: OperationKind::Execute(request),
-                    user: permit.user().0,
-                    no_space,
-                };
+                let write = WriteRequest::Operation { request: whole, user: permit.user().0, no_space };
                 let services = CommandServices { scripts: scripts.engine(), subscribers };
                 let response =
                     group.propose_with_services(write.into(), permit.pending_write(), Some(services));
@@ -130,30 +128,29 @@ pub(super) fn begin(
                     {
                         Err(LocalError::NoLeader)
                     }
-                    result => result,
+                    result => ExecuteRequest::response(result?).map_err(LocalError::Failed),
                 }?
             }
         };
-        match (waiter, &outcome) {
-            (Some(waiter), ResultKind::Execute(response)) if response.blocked.is_some() => {
-                // The node of the client needs a resolved `$` at once. Another leader would resolve it again.
-                if response.blocked == blocking_line {
-                    let _ = timeout_at(wait_until, waiter.woken()).await;
-                }
+        match waiter {
+            Some(waiter) if outcome.blocked.is_some() && outcome.blocked == blocking_line => {
+                let _ = timeout_at(wait_until, waiter.woken()).await;
             }
-            (Some(waiter), _) => {
+            // The node of the client needs a resolved `$` at once. Another leader would resolve it again.
+            Some(_) if outcome.blocked.is_some() => {}
+            Some(waiter) => {
                 drop(waiter);
                 wake_next(&group, &awaited_keys);
             }
-            (None, _) => {}
+            None => {}
         }
-        Ok(outcome)
+        Ok(outcome.into())
     }
     .boxed()
 }
 
 /// Serves reads that need not wait: see [`super::reads::read_at_once`].
-pub(super) fn read_at_once(group: &Group, request: &ExecuteRequest) -> Option<ResultKind> {
+pub(super) fn read_at_once(group: &Group, request: &ExecuteRequest) -> Option<ExecuteResponse> {
     let read =
         |engine: &dyn StateEngine, clock_ms, now_ms| try_read(group, request, engine, clock_ms, now_ms);
     match (request.block_ms == 0).then(|| group.read_at_once(read))? {
@@ -196,7 +193,7 @@ async fn read(
     group: &Arc<Group>,
     request: &ExecuteRequest,
     user: UserId,
-) -> Result<Option<ResultKind>, LocalError> {
+) -> Result<Option<ExecuteResponse>, LocalError> {
     let read =
         |engine: &dyn StateEngine, clock_ms, now_ms| try_read(group, request, engine, clock_ms, now_ms);
     let mut snapshot =
@@ -213,7 +210,7 @@ async fn read(
         response = read_on_thread(group, request, user, snapshot.clone()).await;
     }
     match response {
-        Ok(response) => Ok(Some(counted(group, request, response.into()))),
+        Ok(response) => Ok(Some(counted(group, request, response))),
         Err(Interruption::NeedsWrite) => Ok(None),
         Err(Interruption::NotOwned | Interruption::NoRoom) => Err(LocalError::WrongEpoch),
         Err(Interruption::NeedsTier(_)) => Err(LocalError::NoLeader),
@@ -308,7 +305,7 @@ fn try_read(
                 run_on(&**pinned.get_or_insert_with(|| engine.pin_cached()))
             });
             Ok(ReadOutcome::Read(match response {
-                Ok(response) => Some(Read::Done(response.into())),
+                Ok(response) => Some(Read::Done(response)),
                 Err(Interruption::NeedsWrite) => Some(Read::NeedsWrite),
                 Err(Interruption::NotOwned | Interruption::NoRoom) => None,
                 Err(Interruption::Expiring) => return Ok(ReadOutcome::Due),
@@ -330,11 +327,11 @@ fn try_read(
 }
 
 /// Counts the commands that have a reply as load of the partition.
-fn counted(group: &Group, request: &ExecuteRequest, outcome: ResultKind) -> ResultKind {
-    if let (ResultKind::Execute(response), Some(owned)) = (&outcome, group.applied().descriptor()) {
+fn counted(group: &Group, request: &ExecuteRequest, response: ExecuteResponse) -> ExecuteResponse {
+    if let Some(owned) = group.applied().descriptor() {
         let lines = request.commands.get(..response.replies.len()).unwrap_or_default();
         group.operations.count_commands(&owned, lines, response.replies.iter().map(Bytes::len).sum());
         group.count_reads(lines.len().max(1));
     }
-    outcome
+    response
 }

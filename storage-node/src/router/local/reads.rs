@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
-use proto::failure;
 use proto::v1::{BatchRequest, BatchResponse, ExistsResponse, Failure, GetResponse};
-use proto::{OperationKind, ResultKind};
+use proto::{MAX_READ_BYTES, OperationKind, ResultKind, failure};
 use state_machine::engine::{StateEngine, StateError, StateResult};
 use state_machine::item::StoredItem;
 use state_machine::partition::descriptor::Descriptor;
@@ -61,9 +60,9 @@ pub(super) fn begin(
     async move {
         // It is registered before the read, so it misses no deletion.
         let waiter = group.applied().deletion_waiters().register(&keys, 0);
-        match before.await? {
-            ResultKind::Exists(ExistsResponse { exists: true }) => {}
-            other => return Ok(other),
+        let before = before.await?;
+        if !matches!(before.result(), Some(ResultKind::Exists(ExistsResponse { exists: true }))) {
+            return Ok(before);
         }
         let wait = MAX_DELETION_WAIT.min(deadline.saturating_duration_since(clock::now()) / 2);
         let _ = tokio::time::timeout(wait, waiter.woken()).await;
@@ -87,7 +86,7 @@ fn begin_read(group: &Arc<Group>, kind: OperationKind, user: UserId, deadline: I
         let outcome = tokio::time::timeout_at(deadline, read_in_lowest_tier(&group, &kind, user)).await;
         let outcome =
             outcome.map_err(|_| LocalError::Failed(deadline_exceeded()))?.map_err(LocalError::of_read)?;
-        outcome.inspect(|result| count(&group, &kind, result)).ok_or(LocalError::WrongEpoch)
+        outcome.inspect(|result| count(&group, &kind, result)).map(Into::into).ok_or(LocalError::WrongEpoch)
     }
     .map_err(move |error| error.or_other_replica(&replica))
     .boxed()
@@ -257,7 +256,7 @@ fn read_batch(
             return Err(StateError::WouldBlock);
         }
         if budget.read_bytes > MAX_WORK_BYTES {
-            results.push(read_limit_failure(budget.read_bytes as u64).into());
+            results.push(read_limit_failure(MAX_READ_BYTES, budget.read_bytes as u64).into());
             continue;
         }
         match read_single(kind, engine, descriptor, clock_ms, now_ms, &mut budget)? {
@@ -265,7 +264,7 @@ fn read_batch(
             ReadOutcome::Due => return Ok(ReadOutcome::Due),
         }
     }
-    Ok(ReadOutcome::Read(ResultKind::Batch(BatchResponse { results, applied: true })))
+    Ok(ReadOutcome::Read(ResultKind::Batch(BatchResponse { results })))
 }
 
 fn read_single(
@@ -297,7 +296,10 @@ fn read_result(
             let mut take = |bytes: usize| -> Result<(), Failure> {
                 let left = remaining_bytes.checked_sub(bytes);
                 *remaining_bytes = left.ok_or_else(|| {
-                    read_limit_failure((MAX_OPERATION_READ_BYTES - *remaining_bytes + bytes) as u64)
+                    read_limit_failure(
+                        MAX_READ_BYTES,
+                        (MAX_OPERATION_READ_BYTES - *remaining_bytes + bytes) as u64,
+                    )
                 })?;
                 Ok(())
             };

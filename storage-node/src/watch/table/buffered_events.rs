@@ -3,7 +3,10 @@
 use std::collections::VecDeque;
 
 use placement::PartitionId;
+use prost::Message as _;
+use proto::DEFAULT_READ_BYTES;
 use proto::v1::Event;
+use proto::v1::event::Kind;
 use state_machine::watch::resume_token::RangePosition;
 
 pub(super) struct BufferedEvents {
@@ -16,13 +19,19 @@ pub(super) struct BufferedEvents {
 }
 
 impl BufferedEvents {
-    /// Takes up to `max_events` events, and any more events of the same revision as the last one,
-    /// because a token cannot point into a revision.
+    /// Takes up to `max_events` events that fit into a response, and any more events of the same revision as the
+    /// last one, because a token cannot point into a revision. Initial items have no token.
     pub fn take(&mut self, max_events: usize) -> Vec<Event> {
         let mut events: Vec<Event> = Vec::new();
+        let mut bytes = 0;
         while let Some(next) = self.events.front() {
-            let same = events.last().is_some_and(|last| last.revision == next.revision);
-            if events.len() >= max_events && !same {
+            bytes += next.encoded_len() as u64;
+            let is_full = events.len() >= max_events || bytes > DEFAULT_READ_BYTES;
+            if is_full
+                && events
+                    .last()
+                    .is_some_and(|last| last.revision != next.revision || last.kind() == Kind::Item)
+            {
                 break;
             }
             events.extend(self.events.pop_front());

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use placement::BucketCount;
 use proptest::prelude::*;
-use proto::OperationKind;
-use proto::v1::{
-    Absorb, BatchRequest, ClearRequest, Configure, DeleteRequest, Freeze, GetRequest, HistorySettings, Item,
-    PutRequest, Split, TrimHistory, command,
+use proto::internal::{
+    Absorb, ClearRequest, Configure, Freeze, PartitionRequest, Split, TrimHistory, command,
 };
+use proto::v1::{BatchRequest, DeleteRequest, GetRequest, HistorySettings, Item, PutRequest, TableSettings};
 
 use super::*;
 use crate::engine::StateEngine;
@@ -77,8 +76,8 @@ fn descriptor(table: TableId, first: u16, last: u16) -> Descriptor {
     )
 }
 
-fn operation(kind: impl Into<OperationKind>) -> Proposal {
-    Proposal::operation(kind)
+fn operation(request: impl Into<PartitionRequest>) -> Proposal {
+    Proposal::operation(request)
 }
 
 fn name(key: u8) -> Bytes {
@@ -127,7 +126,8 @@ impl Table {
 
     fn configure(&mut self, version: u64, backup: bool) {
         let history = Some(HistorySettings { backup, ..HistorySettings::default() });
-        let settings = TableSettings { version, history, unwatched: true, ..TableSettings::default() };
+        let table = TableSettings { version, history, ..TableSettings::default() };
+        let settings = PartitionSettings { unwatched: true, ..table.into() };
         self.apply(LOWER, command::Command::Configure(Configure { settings: Some(settings) }).into());
     }
 

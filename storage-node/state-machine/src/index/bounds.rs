@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use placement::after_prefix;
-use proto::v1::{EncodedRange, IndexRange, IndexType, query_request::Which};
+use proto::internal::EncodedRange;
+use proto::v1::{IndexRange, IndexType, query_request::Which};
 
 use super::definition::{Definition, type_name};
 use super::value::{ALL_MISSING, ALL_PRESENT, MAX_STRING_BYTES, Value, string_prefix};
@@ -70,7 +71,7 @@ pub fn ranges_of(index: &Definition, which: Option<&Which>) -> Result<Vec<ValueR
         }
         Some(Which::Missing(_)) => vec![ValueRange::between(ALL_MISSING)],
         Some(Which::Equals(text)) => vec![exactly(value(text)?)],
-        Some(Which::In(many)) => {
+        Some(Which::AnyOf(many)) => {
             if many.values.len() > MAX_IN_VALUES {
                 return Err(format!(
                     "a query asks for at most {MAX_IN_VALUES} values, not {}",
@@ -88,7 +89,7 @@ pub fn ranges_of(index: &Definition, which: Option<&Which>) -> Result<Vec<ValueR
             return Err(format!("index {} is of type {kind}: only strings have prefixes", index.name));
         }
         Some(Which::Prefix(prefix)) => vec![prefixed(prefix.as_bytes())],
-        Some(Which::Range(IndexRange { from, to })) => {
+        Some(Which::Range(IndexRange { start: from, end: to })) => {
             let from = from.as_deref().map(value).transpose()?;
             let to = to.as_deref().map(value).transpose()?;
             let all = ValueRange::between(ALL_PRESENT);
@@ -131,6 +132,8 @@ mod tests {
     use proptest::prelude::*;
     use proto::v1::{IndexSettings, IndexValues};
 
+    use proto::v1::query_request::Missing;
+
     use super::*;
 
     fn index(kind: IndexType, sparse: bool) -> Definition {
@@ -150,10 +153,10 @@ mod tests {
         let number = |text: &str| why(IndexType::Number, Which::Equals(text.to_owned()));
         assert!(number("ten").contains("\"ten\" is not a number"), "{}", number("ten"));
         assert!(why(IndexType::Bool, Which::Prefix("t".to_owned())).contains("only strings"));
-        assert!(why(IndexType::Bool, Which::Missing(true)).contains("sparse"));
+        assert!(why(IndexType::Bool, Which::Missing(Missing {})).contains("sparse"));
         let many = IndexValues { values: vec!["1".to_owned(); MAX_IN_VALUES + 1] };
-        assert!(why(IndexType::Number, Which::In(many)).contains("at most 1000"));
-        let range = IndexRange { from: Some("x".to_owned()), to: None };
+        assert!(why(IndexType::Number, Which::AnyOf(many)).contains("at most 1000"));
+        let range = IndexRange { start: Some("x".to_owned()), end: None };
         assert!(why(IndexType::Timestamp, Which::Range(range)).contains("RFC 3339"));
     }
 
@@ -162,7 +165,7 @@ mod tests {
         let all = ranges_of(&index(IndexType::Number, false), None).unwrap();
         let open = Which::Range(IndexRange::default());
         let open = ranges_of(&index(IndexType::Number, false), Some(&open)).unwrap();
-        let missing = ranges_of(&index(IndexType::Number, false), Some(&Which::Missing(true))).unwrap();
+        let missing = ranges_of(&index(IndexType::Number, false), Some(&Which::Missing(Missing {}))).unwrap();
         let number = Value::of_text(IndexType::Number, "5").unwrap();
         assert!(all[0].contains(&Value::missing()) && all[0].contains(&number));
         assert!(!open[0].contains(&Value::missing()) && open[0].contains(&number));
@@ -187,10 +190,10 @@ mod tests {
             prop_assert_eq!(holds(Which::Equals(one.clone())), text == one);
             prop_assert_eq!(holds(Which::Prefix(one.clone())), text.starts_with(&one));
             let many = IndexValues { values: vec![one.clone(), other.clone()] };
-            prop_assert_eq!(holds(Which::In(many)), text == one || text == other);
-            let range = IndexRange { from: Some(one.clone()), to: Some(other.clone()) };
+            prop_assert_eq!(holds(Which::AnyOf(many)), text == one || text == other);
+            let range = IndexRange { start: Some(one.clone()), end: Some(other.clone()) };
             prop_assert_eq!(holds(Which::Range(range)), one <= text && text < other);
-            let below = IndexRange { from: None, to: Some(other.clone()) };
+            let below = IndexRange { start: None, end: Some(other.clone()) };
             prop_assert_eq!(holds(Which::Range(below)), text < other);
         }
     }

@@ -17,12 +17,12 @@ pub fn describe(index: &IndexSettings, request: &QueryRequest) -> Vec<String> {
         Some(Which::Equals(text)) => vec![format!("= {}", quote(text))],
         Some(Which::Prefix(text)) => vec![format!("begins with {}", quote(text))],
         Some(Which::Range(range)) => {
-            let from = range.from.as_deref().map(|from| format!(">= {}", quote(from)));
-            let to = range.to.as_deref().map(|to| format!("< {}", quote(to)));
+            let from = range.start.as_deref().map(|from| format!(">= {}", quote(from)));
+            let to = range.end.as_deref().map(|to| format!("< {}", quote(to)));
             let both: Vec<String> = from.into_iter().chain(to).collect();
             vec![if both.is_empty() { "any value".to_owned() } else { both.join(" and ") }]
         }
-        Some(Which::In(many)) => {
+        Some(Which::AnyOf(many)) => {
             let mut named: Vec<String> =
                 many.values.iter().take(MAX_LISTED_VALUES).map(|text| format!("= {}", quote(text))).collect();
             if many.values.len() > MAX_LISTED_VALUES {
@@ -49,11 +49,11 @@ mod tests {
             let index = IndexSettings { r#type: kind.into(), ..IndexSettings::default() };
             describe(&index, &QueryRequest { which, ..QueryRequest::default() }).join("; ")
         };
-        let range = IndexRange { from: Some("3".to_owned()), to: Some("7".to_owned()) };
+        let range = IndexRange { start: Some("3".to_owned()), end: Some("7".to_owned()) };
         assert_eq!(described(IndexType::Number, Some(Which::Range(range))), ">= 3 and < 7");
         assert_eq!(described(IndexType::String, Some(Which::Prefix("Be".to_owned()))), "begins with \"Be\"");
         let many = IndexValues { values: (0..10).map(|number| number.to_string()).collect() };
-        assert!(described(IndexType::Number, Some(Which::In(many))).ends_with("= 7; and 2 more"));
+        assert!(described(IndexType::Number, Some(Which::AnyOf(many))).ends_with("= 7; and 2 more"));
         assert_eq!(described(IndexType::Bool, None), "everything");
     }
 }

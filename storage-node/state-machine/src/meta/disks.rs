@@ -12,7 +12,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use placement::{Move, Node, NodeId, NodeState, Partition, PartitionId};
-use proto::v1::{GroupReport, NodeLoad};
+use proto::internal::GroupReport;
+use proto::v1::NodeLoad;
 
 use super::meta_voters::desired_voters;
 use super::reports::{ObservedReports, Reports};

@@ -212,8 +212,9 @@ pub fn count_not_fault_tolerant(
 #[cfg(test)]
 mod tests {
     use placement::{Leaders, Policy, plan};
-    use proto::v1::meta_command::Command;
-    use proto::v1::{AlterTableRequest, GroupReport, ReportRequest};
+    use proto::internal::meta_command::Command;
+    use proto::internal::{GroupReport, ReportRequest};
+    use proto::v1::AlterTableRequest;
 
     use super::*;
     use crate::meta::reports::Reports;

@@ -16,9 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use placement::{Move, NodeState, TableId, TableName};
+use proto::internal::RecordEvents;
 use proto::v1::cluster_event::Kind;
 use proto::v1::index_status::State;
-use proto::v1::{ClusterEvent, IndexStatus, ListEventsRequest, MoveStage, Problem, RecordEvents, problem};
+use proto::v1::{ClusterEvent, IndexStatus, ListEventsRequest, MoveStage, Problem, problem};
 
 use super::problems::message_about;
 use super::records::RecordKey;

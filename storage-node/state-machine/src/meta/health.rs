@@ -88,7 +88,8 @@ pub(super) fn blocked_partitions(state: &MetaState, observed: &ObservedReports<'
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{NodeStatus, ReportRequest};
+    use proto::internal::ReportRequest;
+    use proto::v1::NodeStatus;
 
     use super::*;
     use crate::meta::reports::Reports;

@@ -1,6 +1,7 @@
 //! Secondary indexes in table settings.
 
-use proto::v1::{CreateTable, IndexSettings, Limit, TableEntry, TableSettings};
+use proto::internal::CreateTable;
+use proto::v1::{IndexSettings, Limit, TableEntry, TableSettings};
 
 use super::rejection::Rejection;
 use crate::index::Definition;

@@ -1,10 +1,11 @@
 //! The record of the running or last job: a backup, or the restore of a whole cluster. Restore tests have
 //! their own record, so that a long one does not delay backups.
 
+use proto::internal::meta_result::Outcome;
+use proto::internal::{EndJob, MetaDone, StartJob};
 use proto::restore::job_summary;
 use proto::v1::cluster_event::Kind;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{BackupJob, EndJob, MetaDone, StartJob, TableRestore, backup_job};
+use proto::v1::{BackupJob, TableRestore, backup_job};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
@@ -94,8 +95,8 @@ pub(super) fn description(job: &BackupJob) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::RejectionKind;
-    use proto::v1::meta_command::Command;
+    use proto::internal::RejectionKind;
+    use proto::internal::meta_command::Command;
 
     use super::*;
     use crate::meta::testing::{apply, cluster, must, rejected};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{NodeId, PartitionId};
-use proto::v1::GroupReport;
+use proto::internal::GroupReport;
 
 /// It exists only in memory on the metadata leader.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use placement::{BucketCount, LOAD_WINDOW_MS, Loads, NodeId, ProcessorTime, Rate, TableId};
-use proto::v1::LoadSample;
+use proto::internal::LoadSample;
 
 /// The samples of a node within the last [`LOAD_WINDOW_MS`], the oldest first.
 #[derive(Debug, Clone, Default)]
@@ -46,7 +46,7 @@ impl Samples {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::BucketOperations;
+    use proto::internal::BucketOperations;
 
     use super::*;
     use crate::meta::testing::node;

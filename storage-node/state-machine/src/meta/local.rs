@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{ClusterId, NodeId, NodeState, Partition};
 use proto::convert;
+use proto::internal::ReportRequest;
 use proto::v1::problem::Kind;
-use proto::v1::{NodeStatus, Problem, ReportRequest, StatusResponse};
+use proto::v1::{NodeStatus, Problem, StatusResponse};
 
 use super::health;
 use super::map_cache::MapCache;

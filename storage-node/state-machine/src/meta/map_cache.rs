@@ -9,9 +9,9 @@ use placement::{
     Revision, Table, TableId, TableName,
 };
 use proto::convert::{self, BadMessage};
+use proto::internal::{PartitionSettings, WatchMapResponse};
 use proto::v1::{
     ClusterSettings, MapResponse, NodeEntry, PartitionEntry, TableRestore, TableSettings, TokenIssuer, User,
-    WatchMapResponse,
 };
 
 use super::records::RecordKey;
@@ -189,8 +189,8 @@ impl MapCache {
     }
 
     /// The settings that partitions of a table get while nothing watches them.
-    pub fn unwatched_settings(&self, table: TableId) -> TableSettings {
-        TableSettings { unwatched: true, ..self.settings(table) }
+    pub fn unwatched_settings(&self, table: TableId) -> PartitionSettings {
+        PartitionSettings { unwatched: true, ..self.settings(table).into() }
     }
 
     /// The order in which the items of a table should be stored. It is single if the table stays in one partition.
@@ -373,8 +373,9 @@ impl MapCache {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::meta_command::Command;
-    use proto::v1::{AlterTableRequest, DropTable, TableOptions};
+    use proto::internal::DropTable;
+    use proto::internal::meta_command::Command;
+    use proto::v1::{AlterTableRequest, TableOptions};
 
     use super::*;
     use crate::meta::testing::{cluster, must, node, table};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use placement::{Replica, ReplicaId, Role};
 use proto::convert;
-use proto::v1::ChangeMeta;
-use proto::v1::change_meta::Change;
+use proto::internal::ChangeMeta;
+use proto::internal::change_meta::Change;
 
 use super::records::RecordKey;
 use super::rejection::Rejection;

@@ -20,8 +20,8 @@
 use std::collections::BTreeSet;
 
 use placement::{BucketRange, Epoch, Move, NodeId, Partition, PartitionId, resharding};
-use proto::v1::pending_merge::Stage;
-use proto::v1::{AdvanceMerge, GroupReport, StartMerge};
+use proto::internal::pending_merge::Stage;
+use proto::internal::{AdvanceMerge, GroupReport, StartMerge};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;

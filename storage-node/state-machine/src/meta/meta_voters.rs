@@ -18,9 +18,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{NodeId, NodeState, ReplicaId, Role};
-use proto::v1::change_meta::Change;
-use proto::v1::meta_command::Command;
-use proto::v1::{ChangeMeta, ChangeReplicasRequest, GroupReport, LogId, MetaCommand, MetaVoters};
+use proto::internal::change_meta::Change;
+use proto::internal::meta_command::Command;
+use proto::internal::{ChangeMeta, ChangeReplicasRequest, GroupReport, LogId, MetaCommand, MetaVoters};
 
 use super::state::MetaState;
 use super::voter_change::{GroupView, LeaderStep, VoterChange};

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use placement::{NodeId, PartitionId, TableId};
-use proto::v1::{GroupReport, InventoryResponse};
+use proto::internal::{GroupReport, InventoryResponse};
 
 use super::state::MetaState;
 
@@ -63,8 +63,8 @@ fn tables_with_destroyed_replicas(
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::meta_command::Command;
-    use proto::v1::{Descriptor, DropTable, StartSplit};
+    use proto::internal::meta_command::Command;
+    use proto::internal::{Descriptor, DropTable, StartSplit};
 
     use super::*;
     use crate::meta::testing::{cluster, must, node, table};

@@ -14,8 +14,9 @@
 use std::collections::BTreeSet;
 
 use placement::{Move, PartitionId, Replica, ReplicaId, Revision, Role};
-use proto::v1::meta_result::Outcome;
-use proto::v1::{AdvanceMove, CancelMove, Limit, MoveStage, StartMoves, StartedMoves};
+use proto::internal::meta_result::Outcome;
+use proto::internal::{AdvanceMove, CancelMove, StartMoves, StartedMoves};
+use proto::v1::{Limit, MoveStage};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
@@ -135,8 +136,8 @@ impl MetaState {
         if record.stage != from || record.ended.is_some() {
             return Err(Rejection::MoveStage(format!(
                 "move {id} is at stage {}, not {}: another scheduler has advanced it",
-                record.stage.as_str_name(),
-                from.as_str_name()
+                record.stage.name(),
+                from.name()
             )));
         }
         let transfer = matches!(record.order, Move::TransferLeader { .. });
@@ -177,8 +178,8 @@ impl MetaState {
             _ => {
                 return Err(Rejection::MoveStage(format!(
                     "move {id} cannot go from stage {} to {}",
-                    from.as_str_name(),
-                    to.as_str_name()
+                    from.name(),
+                    to.name()
                 )));
             }
         }

@@ -40,8 +40,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use placement::{Move, NodeId, Partition, PartitionId, ReplicaId, Role};
-use proto::v1::meta_command::Command;
-use proto::v1::{AdvanceMove, ChangeReplicasRequest, GroupReport, LogId, MetaCommand, MoveStage};
+use proto::internal::meta_command::Command;
+use proto::internal::{AdvanceMove, ChangeReplicasRequest, GroupReport, LogId, MetaCommand};
+use proto::v1::MoveStage;
 
 use super::damage::damaged_replicas;
 use super::reports::Reports;

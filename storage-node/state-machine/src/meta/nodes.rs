@@ -13,9 +13,10 @@
 
 use placement::{Move, Node, NodeId, NodeState};
 use proto::convert;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{RegisterNode, SetNodeState};
 use proto::v1::cluster_event::Kind;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{NodeEntry, NodeState as NodeStateMessage, RegisterNode, SetNodeState};
+use proto::v1::{NodeEntry, NodeState as NodeStateMessage};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;

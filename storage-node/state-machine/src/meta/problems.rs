@@ -13,8 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{Node, NodeId, NodeState, Partition, PartitionId, PartitionMap, TableId, TableName};
+use proto::internal::OperationsReport;
 use proto::v1::problem::{Kind, Severity};
-use proto::v1::{NodeLoad, OperationsReport, Problem};
+use proto::v1::{NodeLoad, Problem};
 
 use super::damage;
 use super::meta_voters::desired_voters;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use placement::TableId;
+use proto::internal::QuotaUsage;
+use proto::v1::TableSettings;
 use proto::v1::problem::Kind;
-use proto::v1::{QuotaUsage, TableSettings};
 
 use super::problems::{Subject, Symptom};
 use super::rebalancing::partition_bytes;

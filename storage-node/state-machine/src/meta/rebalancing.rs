@@ -7,8 +7,8 @@ use placement::{
     BucketRange, Cluster, Move, NodeId, PartitionId, PartitionMap, Plan, Policy, Rebalancer, TableId,
 };
 use proto::convert;
-use proto::v1::meta_command::Command;
-use proto::v1::{GroupReport, StartMerge, StartMoves, StartSplit};
+use proto::internal::meta_command::Command;
+use proto::internal::{GroupReport, StartMerge, StartMoves, StartSplit};
 
 use super::reports::ObservedReports;
 use super::splits::{MAX_CONCURRENT_RESHAPES, max_partitions};

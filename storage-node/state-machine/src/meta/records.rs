@@ -28,10 +28,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use placement::{NodeId, Partition, PartitionId, Revision, TableId};
 use prost::Message;
 use proto::convert::BadMessage;
-use proto::v1::{
-    BackupJob, ClusterEvent, NodeEntry, PartitionEntry, StoredHead, StoredMove, StoredPartition,
-    StoredRestoreTests, StoredScrub, StoredSettings, TableEntry, Users,
+use proto::internal::{
+    StoredHead, StoredMove, StoredPartition, StoredRestoreTests, StoredScrub, StoredSettings, Users,
 };
+use proto::v1::{BackupJob, ClusterEvent, NodeEntry, PartitionEntry, TableEntry};
 
 use super::changes::ChangeIndex;
 use super::state::{BootstrapData, Counters, MetaState, MoveId, MoveRecord, NodeDetails, TableDetails};

@@ -18,9 +18,10 @@ use placement::{
     TableId, place_table,
 };
 use proto::convert;
+use proto::internal::pending_merge::Stage;
+use proto::internal::{RecordRecovery, StartRecovery};
 use proto::v1::cluster_event::Kind;
-use proto::v1::pending_merge::Stage;
-use proto::v1::{MoveStage, PartitionRecovery, RecordRecovery, StartRecovery};
+use proto::v1::{MoveStage, PartitionRecovery};
 
 pub use self::catch_up::{CatchUp, absorbed_neighbour, next_catch_up};
 use super::records::RecordKey;

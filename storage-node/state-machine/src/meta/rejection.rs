@@ -2,11 +2,9 @@
 
 use placement::{ClusterId, NodeId, PartitionId, TableName};
 use proto::convert::BadMessage;
+use proto::internal::{MetaRejection, RejectionKind};
 use proto::v1::error_detail::Detail;
-use proto::v1::{
-    AlreadyExists, Failure, Limit, MetaRejection, OverLimit, Reason, RejectionKind, UnknownTable,
-    WrongCluster,
-};
+use proto::v1::{AlreadyExists, Failure, Limit, OverLimit, Reason, UnknownTable, WrongCluster};
 
 /// The reason for a rejection, with a hint what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +49,7 @@ pub enum Rejection {
     #[error("{0}")]
     NodeState(String),
     /// A table with the name exists and is different, or has no owner to compare.
-    #[error("table {name} already exists{difference}: choose another name")]
+    #[error("table {name} already exists{difference}")]
     TableExists {
         name: TableName,
         /// The difference from the request, beginning with a comma; may be empty.

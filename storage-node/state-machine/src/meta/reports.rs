@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use placement::{Leaders, Loads, NodeId, Partition, PartitionId, PartitionMap};
-use proto::v1::{DamageReport, GroupReport, OperationsReport, ReportRequest, RestoreProgress};
+use proto::internal::{GroupReport, OperationsReport, ReportRequest};
+use proto::v1::{DamageReport, RestoreProgress};
 
 use super::load::Samples;
 use super::problems::members;

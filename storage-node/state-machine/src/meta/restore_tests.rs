@@ -11,9 +11,10 @@
 use std::borrow::Cow;
 
 use placement::{PartitionMap, TableId, TableName};
+use proto::internal::MetaDone;
+use proto::internal::meta_result::Outcome;
+use proto::v1::BackupJob;
 use proto::v1::cluster_event::Kind;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{BackupJob, MetaDone};
 
 use super::jobs::description;
 use super::records::RecordKey;
@@ -97,10 +98,9 @@ impl MetaState {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::meta_command::Command;
-    use proto::v1::{
-        BackupSource, DropTable, EndJob, RejectionKind, RestoreTable, StartJob, TableRestore, backup_job,
-    };
+    use proto::internal::meta_command::Command;
+    use proto::internal::{DropTable, EndJob, RejectionKind, RestoreTable, StartJob};
+    use proto::v1::{BackupSource, TableRestore, backup_job};
 
     use super::*;
     use crate::meta::testing::{apply, cluster, must, rejected, table};

@@ -11,13 +11,12 @@
 
 use bytes::Bytes;
 use placement::{NodeId, NodeState, TableId, TableName};
+use proto::internal::meta_result::Outcome;
+use proto::internal::{DropTable, MetaDone, RestoreTable, ShowTable};
 use proto::restore::table_summary;
 use proto::v1::cluster_event::Kind;
 use proto::v1::index_status::State;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{
-    BackupSource, DropTable, MetaDone, RestoreProgress, RestoreTable, ShowTable, TableEntry, TableRestore,
-};
+use proto::v1::{BackupSource, RestoreProgress, TableEntry, TableRestore};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;

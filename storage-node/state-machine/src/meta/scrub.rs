@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{NodeId, PartitionId};
+use proto::internal::StoredScrub;
 use proto::v1::cluster_event::Kind;
-use proto::v1::{ReplicaDifference, ScrubStatus, StoredScrub};
+use proto::v1::{ReplicaDifference, ScrubStatus};
 
 use super::records::RecordKey;
 use super::state::{CommandOutcome, MetaState};

@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use proto::internal::meta_result::Outcome;
+use proto::internal::{ChangeSettings, StoredSettings};
 use proto::v1::cluster_event::Kind;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{
-    ChangeSettings, ClusterSetting, ClusterSettings, Limit, SettingChange, SettingUpdate, StoredSettings,
-};
+use proto::v1::{ClusterSetting, ClusterSettings, Limit, SettingChange, SettingUpdate};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
@@ -180,8 +179,8 @@ fn limit_exceeded(what: Limit, limit: usize, actual: usize) -> Rejection {
 #[cfg(test)]
 mod tests {
     use placement::Revision;
-    use proto::v1::RejectionKind;
-    use proto::v1::meta_command::Command;
+    use proto::internal::RejectionKind;
+    use proto::internal::meta_command::Command;
 
     use super::*;
     use crate::meta::MapCache;

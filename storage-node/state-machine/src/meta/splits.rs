@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 use placement::{
     Bucket, BucketRange, Epoch, NodeState, Partition, PartitionId, Replica, Revision, TableId, resharding,
 };
-use proto::v1::{Limit, RecordSplit, StartSplit, TableEntry};
+use proto::internal::{RecordSplit, StartSplit};
+use proto::v1::{Limit, TableEntry};
 
 use super::capacity::is_on_any;
 use super::records::RecordKey;

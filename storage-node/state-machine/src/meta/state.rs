@@ -10,13 +10,14 @@ use placement::{
     Bucket, BucketRange, ClusterId, Epoch, NodeId, NodeState, Partition, PartitionId, PartitionMap, Replica,
     ReplicaId, Role, TableId,
 };
-use proto::v1::cluster_event::Kind;
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{
-    AllocateIds, AllocatedIds, BackupJob, InitCluster, Limit, MetaCommand, MetaDone, MetaResult, NodeEntry,
-    SetClusterVersion, StoredScrub, TableEntry, TimelinePosition, TokenIssuer, User,
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{
+    AllocateIds, AllocatedIds, InitCluster, MetaCommand, MetaDone, MetaResult, SetClusterVersion,
+    StoredScrub, TimelinePosition,
 };
+use proto::v1::cluster_event::Kind;
+use proto::v1::{BackupJob, Limit, NodeEntry, TableEntry, TokenIssuer, User};
 
 use super::changes::{ChangeIndex, MAX_LISTED_DROPS};
 use super::events::EventLog;

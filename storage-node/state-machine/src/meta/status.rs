@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{NodeId, NodeState, Partition, PartitionId, PartitionMap, Plan, TableName, describe};
 use proto::convert;
+use proto::internal::{IndexReport, SettingsReport};
 use proto::v1::{
-    IndexReport, IndexSettings, IndexStatus, MoveStatus, NodeStatus, PartitionStatus, Problem,
-    SettingsReport, StatusResponse, index_status::State, problem::Kind,
+    IndexSettings, IndexStatus, MoveStatus, NodeStatus, PartitionStatus, Problem, StatusResponse,
+    index_status::State, problem::Kind,
 };
 
 use super::problems::PartitionHealth;
@@ -344,8 +345,8 @@ fn summary(state: &MetaState, status: &StatusResponse, blocked_partitions: u64) 
 
 #[cfg(test)]
 mod tests {
+    use proto::internal::{GroupReport, ReportRequest};
     use proto::v1::status_response::Health;
-    use proto::v1::{GroupReport, ReportRequest};
 
     use super::*;
     use crate::meta::problems::ProblemList;

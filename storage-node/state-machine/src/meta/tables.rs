@@ -7,11 +7,11 @@ use placement::{
     Transactions,
 };
 use proto::convert;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{CreateTable, DropTable, MetaDone};
 use proto::v1::cluster_event::Kind;
-use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    AlterTableRequest, CreateTable, DropTable, Limit, MetaDone, MoveStage, TableEntry, TableOptions,
-    TableRestore, TableSettings, backup_job,
+    AlterTableRequest, Limit, MoveStage, TableEntry, TableOptions, TableRestore, TableSettings, backup_job,
 };
 
 use super::indexes::{has_same_indexes, with_indexes};

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use placement::{
     Bucket, BucketRange, Epoch, NodeId, Partition, PartitionId, Replica, ReplicaId, Role, TableId,
 };
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{
-    Addresses, AlterTableRequest, CreateTable, FollowerReport, GroupReport, InitCluster, MetaCommand,
-    MetaResult, Move as MoveMessage, NodeEntry, NodeList, RegisterNode, RejectionKind, SetNodeState,
-    StartMoves,
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{
+    CreateTable, FollowerReport, GroupReport, InitCluster, MetaCommand, MetaResult, NodeList, RegisterNode,
+    RejectionKind, SetNodeState, StartMoves,
 };
+use proto::v1::{Addresses, AlterTableRequest, Move as MoveMessage, NodeEntry};
 
 use super::state::{MetaState, MoveId};
 

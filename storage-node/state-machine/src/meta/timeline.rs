@@ -5,7 +5,7 @@
 //!   increment that was never announced shows the loss.
 //! - Surviving nodes do after a recovery. So the recovery skips the ids and revisions that they can know.
 
-use proto::v1::TimelinePosition;
+use proto::internal::TimelinePosition;
 
 use super::records::RecordKey;
 use super::state::{CommandOutcome, MetaState};
@@ -52,8 +52,9 @@ impl MetaState {
 #[cfg(test)]
 mod tests {
     use placement::TableId;
-    use proto::v1::meta_command::Command;
-    use proto::v1::{AlterTableRequest, SkipIds, TableOptions};
+    use proto::internal::SkipIds;
+    use proto::internal::meta_command::Command;
+    use proto::v1::{AlterTableRequest, TableOptions};
 
     use super::*;
     use crate::meta::testing::{assert_consistent, cluster, must, table};

@@ -95,9 +95,10 @@ fn max_bytes(load: NodeLoad) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use proto::internal::meta_command::Command;
+    use proto::internal::{GroupReport, RejectionKind, ReportRequest, StartSplit};
+    use proto::v1::AlterTableRequest;
     use proto::v1::Transactions::{AnyKeys, OneSlot};
-    use proto::v1::meta_command::Command;
-    use proto::v1::{AlterTableRequest, GroupReport, RejectionKind, ReportRequest, StartSplit};
 
     use super::*;
     use crate::meta::reports::Reports;

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use proto::internal::meta_result::Outcome;
+use proto::internal::{MetaDone, Users};
 use proto::v1::credential::Kind;
-use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    self, Credential, DropUserRequest, Grant, Limit, MetaDone, PutTokenIssuerRequest, PutUserRequest,
-    TokenIssuer, User, Users,
+    self, Credential, DropUserRequest, Grant, Limit, PutTokenIssuerRequest, PutUserRequest, TokenIssuer, User,
 };
 
 use super::records::RecordKey;
@@ -208,8 +208,9 @@ fn limit_exceeded(what: Limit, limit: usize, actual: usize) -> Rejection {
 mod tests {
     use bytes::Bytes;
     use placement::Revision;
-    use proto::v1::meta_command::Command;
-    use proto::v1::{Grants, Identities, RejectionKind};
+    use proto::internal::RejectionKind;
+    use proto::internal::meta_command::Command;
+    use proto::v1::{Grants, Identities};
 
     use super::*;
     use crate::meta::MapCache;

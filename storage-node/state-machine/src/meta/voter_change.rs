@@ -15,11 +15,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{NodeId, Partition, ReplicaId};
-use proto::v1::change_replicas_request::Step as RequestStep;
-use proto::v1::{
-    ChangeReplicasRequest, FollowerReport, GroupReport, LogId, ReplicaEntry, ReplicaRole, SnapshotProgress,
-    VoterSet,
-};
+use proto::internal::change_replicas_request::Step as RequestStep;
+use proto::internal::{ChangeReplicasRequest, FollowerReport, GroupReport, LogId, VoterSet};
+use proto::v1::{ReplicaEntry, ReplicaRole, SnapshotProgress};
 
 /// A replica that lags by more bytes has not caught up, even if it lags by few entries.
 const MAX_LAG_BYTES: u64 = 64 << 20;

@@ -1,13 +1,13 @@
 //! Results of commands.
 
 use bytes::Bytes;
-use proto::v1::Result as OperationResult;
+use proto::internal::PartitionResponse;
 
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CommandResult {
     /// Of a write whose effects were applied. Only the leader has it.
-    Operation(OperationResult),
+    Operation(PartitionResponse),
     /// Of effects that were applied, and the collections that they changed, with their lengths.
     EffectsApplied(Vec<(Bytes, u64)>),
     /// Of effects that changed nothing. Their requests must be evaluated again.

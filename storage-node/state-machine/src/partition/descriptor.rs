@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, TableId};
 use prost::Message;
-use proto::v1;
+use proto::internal;
 
 use super::layout::{ItemLayout, ItemOrder, SHARED_BUCKET};
 use crate::keys;
@@ -51,8 +51,8 @@ impl Descriptor {
     }
 
     /// Converts it to its protobuf message.
-    pub fn to_message(&self) -> v1::Descriptor {
-        v1::Descriptor {
+    pub fn to_message(&self) -> internal::Descriptor {
+        internal::Descriptor {
             table: self.table.0,
             bucket_count: self.bucket_count.get().into(),
             first_bucket: self.buckets.first.0.into(),
@@ -67,7 +67,7 @@ impl Descriptor {
 
     /// Decodes the result of [`Descriptor::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let wire = v1::Descriptor::decode(bytes).map_err(|error| error.to_string())?;
+        let wire = internal::Descriptor::decode(bytes).map_err(|error| error.to_string())?;
         let bucket_count = BucketCount::new(wire.bucket_count).map_err(|error| error.to_string())?;
         let bucket = |number: u32| match u16::try_from(number) {
             Ok(number) if number < bucket_count.get() => Ok(Bucket(number)),

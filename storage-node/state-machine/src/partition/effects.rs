@@ -5,11 +5,10 @@
 
 use bytes::Bytes;
 use placement::Bucket;
-use proto::v1::effects::Base;
-use proto::v1::item_write::Kind;
-use proto::v1::{
-    ChannelMessage, ClearBuckets, ContentKind, Effects, ItemWrite, MessagePosition, MessageWrite,
-};
+use proto::internal::effects::Base;
+use proto::internal::item_write::Kind;
+use proto::internal::{ChannelMessage, ClearBuckets, Effects, ItemWrite, MessagePosition, MessageWrite};
+use proto::v1::ContentKind;
 
 use super::command_result::CommandResult;
 use super::indexes::{PartitionView, Replacement};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use commands::scripts::ScriptEngine;
 use placement::Bucket;
-use proto::v1::PubSubChannel;
+use proto::internal::PubSubChannel;
 
 pub use self::draft::EffectSize;
 pub use self::evaluator::{Bounds, EvaluatedEntry, Evaluator, PinnedPartition};

@@ -15,8 +15,9 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use placement::{Bucket, BucketRange, PartitionId};
 use prost::Message;
+use proto::internal::{HistoryFloor, HistoryFloors, PartitionSettings};
+use proto::v1::HistorySettings;
 use proto::v1::history_settings::Keep;
-use proto::v1::{HistoryFloor, HistoryFloors, HistorySettings, TableSettings};
 
 use super::descriptor::Descriptor;
 use super::progress::Progress;
@@ -104,19 +105,19 @@ pub struct History {
 
 /// The effective retention; `None` if the table keeps no history, or has neither a watcher yet nor
 /// continuous backup.
-pub fn effective_retention(settings: &TableSettings) -> Option<Retention> {
+pub fn effective_retention(settings: &PartitionSettings) -> Option<Retention> {
     let is_needed = !settings.unwatched || has_continuous_backup(settings);
-    if is_needed { configured_retention(settings.history.as_ref()) } else { None }
+    if is_needed { configured_retention(settings.table().history.as_ref()) } else { None }
 }
 
 /// Whether the changes of a table are saved in the backup store.
-pub fn has_continuous_backup(settings: &TableSettings) -> bool {
-    settings.history.is_some_and(|history| history.backup)
+pub fn has_continuous_backup(settings: &PartitionSettings) -> bool {
+    settings.table().history.is_some_and(|history| history.backup)
 }
 
 /// Whether the table has a history only because a reader has watched it. Its owner has planned no space for it.
-pub fn has_implicit_history(settings: &TableSettings) -> bool {
-    let is_default = settings.history.is_none_or(|history| history.keep() == Keep::Default);
+pub fn has_implicit_history(settings: &PartitionSettings) -> bool {
+    let is_default = settings.table().history.is_none_or(|history| history.keep() == Keep::Default);
     is_default && !settings.unwatched && !has_continuous_backup(settings)
 }
 
@@ -137,7 +138,7 @@ pub fn configured_retention(settings: Option<&HistorySettings>) -> Option<Retent
 impl History {
     pub fn load(
         group: PartitionId,
-        settings: Option<&TableSettings>,
+        settings: Option<&PartitionSettings>,
         state: &dyn StateView,
     ) -> StateResult<Self> {
         let walk = state.iterate(&keys::history_marks_of(group), true)?;
@@ -173,7 +174,7 @@ impl History {
     }
 
     /// Applies changed settings.
-    pub fn configure(&mut self, settings: &TableSettings) {
+    pub fn configure(&mut self, settings: &PartitionSettings) {
         self.retention = effective_retention(settings);
         self.records_renewals = has_continuous_backup(settings);
     }

@@ -18,11 +18,9 @@ use placement::slot::partition_key;
 use placement::{Bucket, BucketRange, PartitionId};
 use prost::Message;
 use proto::failure;
-use proto::v1::index_record::State;
-use proto::v1::{
-    Failure, IndexRecord, IndexReport, Limit, OverLimit, Reason, TableSettings, error_detail::Detail,
-    index_status,
-};
+use proto::internal::index_record::State;
+use proto::internal::{IndexRecord, IndexReport};
+use proto::v1::{Failure, Limit, OverLimit, Reason, TableSettings, error_detail::Detail, index_status};
 
 use self::build::MergeProgress;
 use super::descriptor::Descriptor;

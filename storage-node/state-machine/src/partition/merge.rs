@@ -14,7 +14,7 @@
 //! greater value, so that versions, resume tokens and deadlines of both partitions stay valid.
 
 use placement::{Bucket, BucketRange, Epoch, PartitionId};
-use proto::v1::{Absorb, Command, Freeze, TableSettings, Thaw, command};
+use proto::internal::{Absorb, Command, Freeze, PartitionSettings, Thaw, command};
 
 use super::command_result::CommandResult;
 use super::descriptor::Descriptor;
@@ -96,7 +96,7 @@ impl PartitionState {
         // The revisions of both partitions are independent.
         let backup_after = other.settings.as_ref().map_or(0, |settings| settings.backup_after);
         if let Some(settings) = self.settings.take_if(|settings| settings.backup_after > backup_after) {
-            self.apply_settings(TableSettings { backup_after, ..settings });
+            self.apply_settings(PartitionSettings { backup_after, ..settings });
         }
         self.indexes.absorb(&other.indexes, &owned, &other.descriptor);
         let floors =

@@ -5,7 +5,8 @@
 //! several values and for long strings: there the item itself is read.
 
 use bytes::Bytes;
-use proto::v1::{ContentKind, IndexHit, IndexPage, IndexPageRequest, IndexPosition, Item};
+use proto::internal::{IndexHit, IndexPage, IndexPageRequest, IndexPosition};
+use proto::v1::{ContentKind, Item};
 
 use super::descriptor::Descriptor;
 use super::indexes::{ENTRY_IS_ONE_OF_MANY, ENTRY_IS_TRUNCATED, parse_entry};

@@ -1,7 +1,7 @@
 //! Reads of a partition's items. They do not go through the log.
 
 use bytes::Bytes;
-use proto::v1::{ScanPage, ScanPageRequest};
+use proto::internal::{ScanPage, ScanPageRequest};
 
 use super::descriptor::Descriptor;
 use super::layout::ItemOrder;

@@ -15,7 +15,7 @@ use std::collections::HashMap;
 
 use bytes::{Buf, Bytes};
 use placement::{Bucket, TableId};
-use proto::v1::{RequestIdWrite, Retry};
+use proto::internal::{RequestIdWrite, Retry};
 
 use super::progress::Progress;
 use super::sessions::Verdict;

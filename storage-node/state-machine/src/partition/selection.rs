@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use proto::failure;
-use proto::v1::{ContentKind, Failure, ScanPageRequest};
+use proto::internal::ScanPageRequest;
+use proto::v1::{ContentKind, Failure};
 
 use super::parts;
 use crate::item::StoredItem;

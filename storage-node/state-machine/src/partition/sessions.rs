@@ -28,10 +28,8 @@ use parking_lot::Mutex;
 use placement::PartitionId;
 use prost::Message;
 use proto::MAX_SESSION_RESPONSES;
-use proto::v1::{
-    Failure, OutcomeUnknown, Reason, Result as OperationResult, Retry, Session, StoredResponse,
-    error_detail::Detail,
-};
+use proto::internal::{PartitionResponse, Retry, Session, StoredResponse};
+use proto::v1::{Failure, OutcomeUnknown, Reason, error_detail::Detail};
 
 pub use self::pending::PendingSessions;
 use crate::engine::Changes;
@@ -46,7 +44,8 @@ pub const MAX_RETRY_AGE_MS: u64 = 5 * 60 * 1000;
 /// Limit on the applied writes of which only the fingerprint is stored. Beyond it, the outcome of
 /// writes as old as the oldest of them is unknown.
 const MAX_APPLIED_WRITES: usize = 4096;
-/// Larger responses are not stored, unless a node has numbered the write. A retry then gets an unknown outcome.
+/// Larger responses are not stored, unless a node has numbered the write, or it has a request id and its table has
+/// space. A retry then gets an unknown outcome.
 pub(super) const MAX_RESPONSE_BYTES: usize = 1024;
 /// Limit on the responses in the record of a session. Those of a full batch of puts fit.
 const MAX_INLINE_BYTES: usize = 16 << 10;
@@ -119,7 +118,7 @@ pub enum Verdict {
     /// The same, and its response begins a session.
     BeginSession,
     /// It was applied with this response.
-    AlreadyApplied(OperationResult),
+    AlreadyApplied(PartitionResponse),
     /// It is unknown whether it was applied.
     Unknown(&'static str),
     /// Its sequence number belongs to another write.
@@ -130,7 +129,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// The result of a write that must not be applied. None: it must.
-    pub fn into_result(self) -> Option<OperationResult> {
+    pub fn into_result(self) -> Option<PartitionResponse> {
         match self {
             Self::Apply | Self::BeginSession => None,
             Self::AlreadyApplied(answer) => Some(answer),
@@ -141,7 +140,8 @@ impl Verdict {
     }
 
     pub(super) fn replay(stored: &[u8]) -> Self {
-        OperationResult::decode(stored).map_or(Self::Unknown("its response is damaged"), Self::AlreadyApplied)
+        PartitionResponse::decode(stored)
+            .map_or(Self::Unknown("its response is damaged"), Self::AlreadyApplied)
     }
 
     /// Clients never use an acknowledged sequence number again. A late first attempt is rejected as well: its
@@ -494,10 +494,11 @@ impl ClientSession {
     }
 }
 
-/// What a session stores of a response, if its entry has `room` for this many bytes.
-pub fn stored_response(retry: &Retry, response: &OperationResult, room: usize) -> Bytes {
-    let bytes = response.encoded_len();
-    if bytes <= MAX_RESPONSE_BYTES || retry.of_node && bytes <= room {
+/// What a session stores of a response, if its entry has `room` for this many bytes. `has_space`: the table may
+/// grow.
+pub fn stored_response(retry: &Retry, response: &PartitionResponse, room: usize, has_space: bool) -> Bytes {
+    let max_bytes = if retry.of_node || retry.of_request_id && has_space { room } else { 0 };
+    if response.encoded_len() <= max_bytes.max(MAX_RESPONSE_BYTES) {
         response.encode_to_vec().into()
     } else {
         unknown("its response was too large to store").encode_to_vec().into()
@@ -505,22 +506,22 @@ pub fn stored_response(retry: &Retry, response: &OperationResult, room: usize) -
 }
 
 /// The result of a write that may or may not have been applied.
-pub fn unknown(why: &str) -> OperationResult {
+pub fn unknown(why: &str) -> PartitionResponse {
     let detail = Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned(), is_final: true });
     let message = format!("the outcome of this write is unknown: {why}; read the key to see");
     Failure::new(Reason::OutcomeUnknown, message).with_detail(detail).into()
 }
 
 /// The result of a write whose sequence number belongs to another write.
-pub fn reused() -> OperationResult {
+pub fn reused() -> PartitionResponse {
     let message = "this request was not applied, because another write has its client id and sequence number: two \
                    processes share one client, as after a fork or where a machine was restored from a snapshot; \
                    create a client in each of them";
     Failure::new(Reason::SequenceReused, message).into()
 }
 
-fn reused_request_id() -> OperationResult {
-    let message = "this idempotency key was already used for another request: use a new key for each request";
+fn reused_request_id() -> PartitionResponse {
+    let message = "this request id or idempotency key was already used for another request: use a new one for each request";
     Failure::new(Reason::SequenceReused, message).into()
 }
 

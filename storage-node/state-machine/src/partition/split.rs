@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use placement::{Bucket, BucketRange, Epoch, PartitionId, Replica};
 use prost::Message;
-use proto::v1::{Origin, Split};
+use proto::internal::{Origin, Split};
 
 use super::descriptor::Descriptor;
 use super::layout::ItemOrder;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use commands::scripts::ScriptEngine;
 use prost::Message;
-use proto::v1::{Command, CommandBatch, command};
+use proto::internal::{Command, CommandBatch, command};
 
 use super::execution::{
     Bounds, EvaluatedEntry, Evaluator, Host, Interruption, PinnedPartition, Proposal, Tier, WriteRequest,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::PartitionId;
 use prost::Message;
-use proto::v1::{BuildIndex, Command, CommandBatch, IndexReport, TableSettings, command};
+use proto::internal::{BuildIndex, Command, CommandBatch, IndexReport, PartitionSettings, command};
 
 use super::command_result::CommandResult;
 use super::descriptor::Descriptor;
@@ -30,7 +30,7 @@ pub struct PartitionState {
     /// The last applied entry, the clock and the counters.
     pub progress: Progress,
     /// The settings of its table; `None` until the partition has received them.
-    pub settings: Option<TableSettings>,
+    pub settings: Option<PartitionSettings>,
     pub(super) history: History,
     pub(super) indexes: Indexes,
     pub sessions: SharedSessions,
@@ -78,13 +78,13 @@ impl PartitionState {
             None => bootstrap,
         };
         let settings = match state.get(&keys::group_record(group, GroupRecord::Settings))? {
-            Some(bytes) => {
-                Some(TableSettings::decode(bytes).map_err(|why| damaged("the settings", why.to_string()))?)
-            }
+            Some(bytes) => Some(
+                PartitionSettings::decode(bytes).map_err(|why| damaged("the settings", why.to_string()))?,
+            ),
             None => None,
         };
         let history = History::load(group, settings.as_ref(), state)?;
-        let indexes = Indexes::load(group, settings.as_ref(), state)?;
+        let indexes = Indexes::load(group, settings.as_ref().map(PartitionSettings::table), state)?;
         let mut sessions = Sessions::default();
         if let Some(bytes) = state.get(&keys::group_record(group, GroupRecord::SessionWatermarks))? {
             sessions.load_watermarks(&bytes).map_err(|why| damaged("the watermarks of the sessions", why))?;
@@ -269,15 +269,15 @@ impl PartitionState {
     /// Applies table settings if they are newer than the current ones.
     pub(super) fn configure(
         &mut self,
-        mut settings: TableSettings,
+        mut settings: PartitionSettings,
         state: &dyn StateView,
     ) -> StateResult<()> {
-        if self.settings.as_ref().is_some_and(|known| known.version >= settings.version) {
+        if self.settings.as_ref().is_some_and(|known| known.table().version >= settings.table().version) {
             return Ok(());
         }
         let descriptor = &self.descriptor;
         let overlay = &self.overlay;
-        self.indexes.configure(&settings, descriptor, || {
+        self.indexes.configure(settings.table(), descriptor, || {
             Ok(overlay.is_empty() && !holds_items(state, descriptor)?)
         })?;
         // A partition that keeps history for watchers continues to do so.
@@ -294,12 +294,12 @@ impl PartitionState {
     /// Enables history for the first watcher, if the table keeps any.
     pub(super) fn enable_history(&mut self) {
         if let Some(settings) = self.settings.take_if(|settings| settings.unwatched) {
-            self.apply_settings(TableSettings { unwatched: false, ..settings });
+            self.apply_settings(PartitionSettings { unwatched: false, ..settings });
         }
     }
 
     /// Replaces the settings. If they enable history, earlier changes are not available.
-    pub(super) fn apply_settings(&mut self, mut settings: TableSettings) {
+    pub(super) fn apply_settings(&mut self, mut settings: PartitionSettings) {
         let kept = self.history.is_on();
         let was_backed_up = self.history.records_renewals();
         self.history.configure(&settings);

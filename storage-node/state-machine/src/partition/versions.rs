@@ -37,7 +37,8 @@ impl PartitionState {
 #[cfg(test)]
 mod tests {
     use proto::TypedOperation as _;
-    use proto::v1::{Freeze, PutRequest, SkipVersions, Thaw, command::Command};
+    use proto::internal::{Freeze, SkipVersions, Thaw, command::Command};
+    use proto::v1::PutRequest;
 
     use crate::partition::state::tests::{Fixture, fixture};
 

@@ -20,8 +20,7 @@ use std::collections::BTreeSet;
 
 use arguments::{Arguments, Shape};
 use placement::PartitionId;
-use proto::v1::Retry;
-use proto::{OperationKind, ResultKind};
+use proto::internal::{BatchPosition, PartitionRequest, Retry};
 use serde_json::json;
 use state_machine::engine::Changes;
 use state_machine::json::schema::Schema;
@@ -50,7 +49,7 @@ struct Generator {
     /// The command with its subcommand, or the operation.
     name: String,
     syntax: String,
-    generate: Box<dyn Fn(&mut Arguments) -> OperationKind>,
+    generate: Box<dyn Fn(&mut Arguments) -> PartitionRequest>,
 }
 
 fn generators() -> Vec<Generator> {
@@ -64,9 +63,9 @@ fn each_declared_command_and_operation_is_generated_and_succeeds() {
     for generator in generators() {
         table.reset();
         let request = (generator.generate)(&mut Arguments::plain(Shape::Small));
-        let has_failed = match table.run(request, false).response {
-            ResultKind::Execute(response) => response.replies[0].starts_with(b"-"),
-            response => matches!(response, ResultKind::Failure(_)),
+        let has_failed = match table.run(request, false).response.into_outcome() {
+            Ok(response) => response.execute().is_some_and(|execute| execute.replies[0].starts_with(b"-")),
+            Err(_) => true,
         };
         if has_failed == UNSUPPORTED.contains(&generator.name.as_str()) {
             missing.remove(&generator.name);
@@ -227,11 +226,9 @@ fn check_charges(outcome: &Outcome) -> Vec<String> {
 }
 
 /// A user could find a limit that only other keys make it reach. So the charges must be equal too.
-fn check_rights(table: &mut Table, request: &OperationKind, alone: &Outcome) -> Option<String> {
+fn check_rights(table: &mut Table, request: &PartitionRequest, alone: &Outcome) -> Option<String> {
     // A native operation names all its keys, and the router checks them.
-    if !matches!(request, OperationKind::Execute(_)) {
-        return None;
-    }
+    request.execute()?;
     table.reset();
     table.add_unreadable_keys();
     let shared = table.run(request.clone(), false);
@@ -244,9 +241,11 @@ fn check_growth(table: &mut Table, generator: &Generator, arguments: &mut Argume
     let mut before = table.stored();
     for round in 0..MAX_GROWING_ROUNDS {
         let mut request = (generator.generate)(arguments);
-        if let Some(retry) = request.retry_mut() {
-            *retry =
-                Some(Retry { client: vec![round as u8; 16].into(), of_request_id: true, ..Retry::default() });
+        request.retry =
+            Some(Retry { client: vec![round as u8; 16].into(), of_request_id: true, ..Retry::default() });
+        if let Some(batch) = request.operation().filter(|operation| operation.may_span_partitions()) {
+            let position = |(index, _)| BatchPosition { index, fingerprint: 0 };
+            request.positions = (0..).zip(batch.inner()).map(position).collect();
         }
         table.run(request, true);
         let after = table.stored();

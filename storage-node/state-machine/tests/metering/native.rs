@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use proto::OperationKind;
+use proto::internal::{ClearRequest, PartitionRequest};
 use proto::v1::compare::That;
 use proto::v1::lifetime::Lasts;
 use proto::v1::modify_request::Change;
 use proto::v1::{
-    BatchRequest, ClearRequest, Compare, CopyRequest, DeleteRequest, ExistsRequest, GetRequest, Lifetime,
-    ModifyRequest, Operation, Overwrite, PutRequest, Renew, Replace, TxnRequest,
+    BatchRequest, Compare, CopyRequest, DeleteRequest, ExistsRequest, GetRequest, Lifetime, ModifyRequest,
+    Operation, Overwrite, PutRequest, Renew, Replace, Take, TxnRequest,
 };
 
 use crate::Generator;
 use crate::arguments::Arguments;
-use crate::table::MAX_VALUE_BYTES;
 
 const API: &str = include_str!("../../../../proto/trilith/v1/kv.proto");
 const CONTAINERS: [&str; 3] = ["batch", "atomic batch", "txn"];
@@ -20,15 +20,17 @@ const CONTAINERS: [&str; 3] = ["batch", "atomic batch", "txn"];
 /// The names of all operations and changes in the API.
 pub fn declared() -> Vec<String> {
     let mut names = [fields("operation"), fields("change"), fields("that")].concat();
-    // The first is generated with its changes, and the second with the Redis commands.
-    names.retain(|name| name != "modify" && name != "execute");
+    // It is generated with its changes.
+    names.retain(|name| name != "modify");
+    // The first is no part of the public API, and the second is `exists: false`.
+    names.extend(["clear", "if absent"].map(str::to_owned));
     names
 }
 
 pub fn generators() -> Vec<Generator> {
     let mut all = Vec::new();
     for name in declared().into_iter().filter(|name| !CONTAINERS.contains(&name.as_str())) {
-        let is_compare = fields("that").contains(&name);
+        let is_compare = name.starts_with("if ");
         let containers = match name.as_str() {
             "clear" => &[],
             _ if is_compare => &CONTAINERS[..1],
@@ -57,9 +59,12 @@ fn fields(oneof: &str) -> Vec<String> {
     lines.map(|line| format!("{prefix}{}", line.split(' ').nth(1).unwrap())).collect()
 }
 
-fn request(container: Option<&str>, name: &str, key: &str, arguments: &mut Arguments) -> OperationKind {
+fn request(container: Option<&str>, name: &str, key: &str, arguments: &mut Arguments) -> PartitionRequest {
+    if name == "clear" {
+        return ClearRequest { last_bucket: u32::MAX, ..ClearRequest::default() }.into();
+    }
     let key = Bytes::from(arguments.shape.key(key));
-    let Some(container) = container else { return operation(name, key, arguments) };
+    let Some(container) = container else { return operation(name, key, arguments).into() };
     let operations: Vec<Operation> =
         (0..arguments.repetitions).map(|_| operation(name, key.clone(), arguments).into()).collect();
     match container {
@@ -87,20 +92,13 @@ fn operation(name: &str, key: Bytes, arguments: &mut Arguments) -> OperationKind
         "delete" => DeleteRequest { key, ..DeleteRequest::default() }.into(),
         "exists" => ExistsRequest { key, ..ExistsRequest::default() }.into(),
         "copy" => {
-            let to = arguments.new_key().into();
-            CopyRequest { from: key, to, remove_source: !is_repeated, ..CopyRequest::default() }.into()
+            let destination = arguments.new_key().into();
+            CopyRequest { source: key, destination, remove_source: !is_repeated, ..CopyRequest::default() }
+                .into()
         }
-        "clear" => ClearRequest { last_bucket: u32::MAX, ..ClearRequest::default() }.into(),
         _ => {
             let change = Some(change(name, arguments));
-            ModifyRequest {
-                key,
-                change,
-                return_before: is_repeated,
-                max_bytes: MAX_VALUE_BYTES,
-                ..ModifyRequest::default()
-            }
-            .into()
+            ModifyRequest { key, change, return_before: is_repeated, ..ModifyRequest::default() }.into()
         }
     }
 }
@@ -109,7 +107,7 @@ fn change(name: &str, arguments: &mut Arguments) -> Change {
     let lifetime = Some(Lifetime { lasts: Some(Lasts::TtlMs(arguments.count().unsigned_abs().max(1))) });
     match name {
         "replace" => Change::Replace(Replace { value: arguments.new_element().into(), ..Replace::default() }),
-        "take" => Change::Take(true),
+        "take" => Change::Take(Take {}),
         "renew" => {
             Change::Renew(Renew { lifetime, keep_version: arguments.repetitions > 1, ..Renew::default() })
         }
@@ -135,7 +133,7 @@ fn change(name: &str, arguments: &mut Arguments) -> Change {
 
 fn compare(name: &str, arguments: &mut Arguments) -> That {
     match name {
-        "absent" => That::Absent(true),
+        "absent" => That::Exists(false),
         "exists" => That::Exists(true),
         "version_equals" => That::VersionEquals(1),
         "version_below" => That::VersionBelow(u64::MAX),

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use commands::memory::MemoryStore;
 use commands::{Reply, rdb};
-use proto::OperationKind;
-use proto::v1::{CommandLine, ExecuteEnvironment, ExecuteRequest};
+use proto::internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, PartitionRequest};
 use state_machine::partition::execution;
 
 use crate::Generator;
@@ -36,7 +35,7 @@ pub fn generators() -> Vec<Generator> {
 }
 
 /// A command of the user, or a transaction with several.
-pub fn request(lines: Vec<Vec<Bytes>>) -> OperationKind {
+pub fn request(lines: Vec<Vec<Bytes>>) -> PartitionRequest {
     let environment = ExecuteEnvironment {
         any_keys: true,
         max_key_bytes: 4 << 10,

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use allocation_counter::AllocationInfo;
 use placement::{Bucket, BucketCount, BucketRange, PartitionId, TableId};
-use proto::v1::command::Command;
-use proto::v1::{Configure, ContentKind, Failure, HistorySettings, IndexSettings, Reason, TableSettings};
-use proto::{OperationKind, ResultKind};
+use proto::MAX_READ_BYTES;
+use proto::internal::command::Command;
+use proto::internal::{Configure, OperationEnvironment, PartitionRequest, PartitionResponse};
+use proto::v1::{ContentKind, Failure, HistorySettings, IndexSettings, Reason, TableSettings};
 use state_machine::change::ChangeSet;
 use state_machine::engine::{Changes, StateEngine, StateView};
 use state_machine::item::StoredItem;
@@ -27,6 +28,12 @@ const GROUP: PartitionId = PartitionId(1);
 const TABLE: TableId = TableId(1);
 const BUCKET: Bucket = Bucket(0);
 const NOW_MS: u64 = 1;
+const ENVIRONMENT: OperationEnvironment = OperationEnvironment {
+    default_ttl_ms: 0,
+    max_value_bytes: MAX_VALUE_BYTES,
+    max_read_bytes: MAX_READ_BYTES,
+    read_limit_shares: 0,
+};
 
 pub struct Table {
     engine: Arc<MemoryState>,
@@ -37,7 +44,7 @@ pub struct Table {
 
 /// What a request was charged, and what it has allocated.
 pub struct Outcome {
-    pub response: ResultKind,
+    pub response: PartitionResponse,
     pub cost: Cost,
     pub size: EffectSize,
     pub evaluation: AllocationInfo,
@@ -83,7 +90,8 @@ impl Table {
                 IndexSettings { id: 1, name: "a".into(), path: "$.a[*]".into(), ..IndexSettings::default() };
             let indexes = if shape == Shape::Indexed { vec![index] } else { Vec::new() };
             let history = Some(HistorySettings { before: true, backup: true, ..HistorySettings::default() });
-            let settings = Some(TableSettings { version: 1, indexes, history, ..TableSettings::default() });
+            let settings =
+                Some(TableSettings { version: 1, indexes, history, ..TableSettings::default() }.into());
             let configure = Command::Configure(Configure { settings }).into();
             table.partition.propose(&[configure], NOW_MS, &*table.engine, &mut Vec::new()).unwrap();
         }
@@ -141,10 +149,11 @@ impl Table {
     }
 
     /// Evaluates and applies a request.
-    pub fn run(&mut self, operation: OperationKind, is_full: bool) -> Outcome {
+    pub fn run(&mut self, mut request: PartitionRequest, is_full: bool) -> Outcome {
+        request.environment = Some(ENVIRONMENT);
         let no_space =
             is_full.then(|| Box::new(Failure::new(Reason::StorageQuota, "the table is full").into()));
-        let requests = [WriteRequest::Operation { operation, user: 0, no_space }];
+        let requests = [WriteRequest::Operation { request, user: 0, no_space }];
         let (mut entry, evaluation) = measure(|| {
             self.partition.evaluate(
                 &mut self.evaluator,
@@ -168,7 +177,7 @@ impl Table {
             self.partition.take_changes()
         });
         self.engine.write(changes).unwrap();
-        let response = entry.responses.remove(0).unwrap().result.unwrap();
+        let response = entry.responses.remove(0).unwrap();
         Outcome { response, cost: entry.cost, size: entry.size, evaluation, apply }
     }
 
@@ -190,9 +199,8 @@ impl Table {
             line(&format!("xreadgroup GROUP $g $g COUNT {} STREAMS $X >", shape.elements().div_ceil(2))),
         ]);
         for lines in transactions {
-            let ResultKind::Execute(response) = self.run(redis::request(lines), false).response else {
-                panic!()
-            };
+            let outcome = self.run(redis::request(lines), false);
+            let response = outcome.response.execute().unwrap();
             assert_eq!(response.aborted, "");
             assert_eq!(response.replies.iter().find(|reply| reply.starts_with(b"-")), None);
         }

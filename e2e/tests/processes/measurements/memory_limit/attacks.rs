@@ -131,7 +131,7 @@ fn over_grpc() -> Vec<Attack> {
             let query = QueryRequest {
                 table: "indexed".to_owned(),
                 index: "i0".to_owned(),
-                which: Some(query_request::Which::In(IndexValues { values })),
+                which: Some(query_request::Which::AnyOf(IndexValues { values })),
                 ..Default::default()
             };
             unary("KV/Query", user, &query)

@@ -1,7 +1,7 @@
 //! All gRPC methods except those between nodes.
 
 use anyhow::Context as _;
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::Bytes;
 use e2e::TIMEOUT;
 use e2e::cluster::ask::channel;
 use e2e::cluster::security::User;
@@ -19,8 +19,6 @@ use proto::v1::{
     StreamResponse, TxnRequest, WatchRequest, interest, modify_request, result, watch_request,
 };
 use tokio::time::timeout;
-use tonic::client::Grpc;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
@@ -34,7 +32,7 @@ pub type Call = (String, Bytes);
 /// All methods. Requests for administrators change nothing, or name objects that do not exist.
 pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
     let files = FileDescriptorSet::decode(proto::FILE_DESCRIPTOR_SET)?.file;
-    let services = files.iter().flat_map(|file| &file.service).filter(|service| service.name() != "Peer");
+    let services = files.iter().flat_map(|file| &file.service);
     let served = services.flat_map(|service| {
         service.method.iter().map(|method| format!("{}/{}", service.name(), method.name()))
     });
@@ -67,7 +65,12 @@ pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
         (
             "KV/Copy",
             Level::Write,
-            encoded(&CopyRequest { from: key(), to: "{k}copy".into(), ..Default::default() }),
+            encoded(&CopyRequest {
+                source: key(),
+                destination: "{k}copy".into(),
+                replace: true,
+                ..Default::default()
+            }),
         ),
         ("KV/Batch", Level::Write, encoded(&BatchRequest { operations: operations(), ..Default::default() })),
         ("KV/Txn", Level::Write, encoded(&TxnRequest { then: operations(), ..Default::default() })),
@@ -184,10 +187,7 @@ impl Connection {
             let value = value.map_err(|_| Status::internal("the header is invalid"))?;
             request.metadata_mut().insert("authorization", value);
         }
-        let path = method.parse().map_err(|_| Status::internal("the path is invalid"))?;
-        let mut grpc = Grpc::new(self.0.clone());
-        grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(grpc.streaming(request, path, RawCodec).await?.into_inner())
+        e2e::grpc::call(&self.0, method, request).await
     }
 
     /// Calls a method, and returns how its first response begins.
@@ -212,42 +212,5 @@ impl Connection {
             Code::PermissionDenied => Answer::PermissionDenied,
             _ => Answer::Served,
         })
-    }
-}
-
-/// Sends and receives messages that are already encoded.
-struct RawCodec;
-
-impl Codec for RawCodec {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        to.put(message);
-        Ok(())
-    }
-}
-
-impl Decoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(from.copy_to_bytes(from.remaining())))
     }
 }

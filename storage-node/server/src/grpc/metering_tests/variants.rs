@@ -48,9 +48,11 @@ pub fn calls(token: &Bytes) -> Vec<Call> {
                 variants!(QueryRequest { table: TABLE.into(), index: INDEX.into() }),
                 queries(),
             ),
-            "Watch" => {
-                ("BeginWatch", variants!(BeginWatch { table: TABLE.into(), progress_ms: 1 }), watches(token))
-            }
+            "Watch" => (
+                "BeginWatch",
+                variants!(BeginWatch { table: TABLE.into(), progress_ms: 100 }),
+                watches(token),
+            ),
             other => panic!("no request is generated for {other}"),
         };
         let declared = files.iter().flat_map(|file| &file.message_type).find(|own| own.name() == type_name);
@@ -101,19 +103,19 @@ fn scans() -> Vec<Variant> {
 }
 
 fn queries() -> Vec<Variant> {
-    use query_request::Which::{Equals, In, Missing, Prefix, Range};
+    use query_request::Which::{AnyOf, Equals, Missing, Prefix, Range};
     let values =
         |count, width| IndexValues { values: (0..count).map(|value| format!("{value:0width$}")).collect() };
     variants!(QueryRequest {
         table: TABLE_WITH_PARTITIONS.into(),
         index: text(60_000),
         which: Some(Equals(text(60_000))),
-        which: Some(In(values(1_000, 1))),
-        which: Some(In(values(1_000, 1_000))),
-        which: Some(In(values(100_000, 1))),
+        which: Some(AnyOf(values(1_000, 1))),
+        which: Some(AnyOf(values(1_000, 1_000))),
+        which: Some(AnyOf(values(100_000, 1))),
         which: Some(Prefix("\0".repeat(60_000))),
-        which: Some(Range(IndexRange { from: None, to: Some(text(60_000)) })),
-        which: Some(Missing(true)),
+        which: Some(Range(IndexRange { start: None, end: Some(text(60_000)) })),
+        which: Some(Missing(query_request::Missing {})),
         reverse: true,
         limit: 1,
         limit: u64::MAX,

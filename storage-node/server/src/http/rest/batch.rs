@@ -12,7 +12,7 @@ use proto::v1::{
     BatchRequest, Condition, DeleteRequest, ExistsRequest, Failure, GetRequest, Limit, Operation, PutRequest,
     Reason, condition::Is,
 };
-use proto::{OperationKind, ResultKind, failure};
+use proto::{MAX_READ_BYTES, OperationKind, ResultKind, failure};
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -163,26 +163,32 @@ async fn batch(api: Api, request: Request) -> ApiResult {
     let body =
         body::read_for(&api, &table, &parts, body, Api::max_json_bytes(api.config().max_batch_bytes)).await?;
     let kinds = parse_operations(&body, ttl, api.config().max_batch_operations)?;
-    let retry = idempotency::retry(&parts, &body)?;
+    let request_id = idempotency::request_id(&parts)?;
     drop(body);
     body::reserve(&parts, kinds.len() * OPERATION_BYTES)?;
-    let is_idempotent = retry.is_some();
+    let is_idempotent = !request_id.is_empty();
     let account =
         parts.extensions.get::<MemoryAccount>().filter(|_| !kinds.iter().any(OperationKind::is_write));
     let parts: Vec<PendingResult> = kinds.iter().map(PendingResult::of).collect();
     let operations = kinds.into_iter().map(Operation::from).collect();
-    let done = api.run(BatchRequest { table, operations, atomic, retry }).await?;
+    let done = api
+        .run(BatchRequest {
+            table,
+            operations,
+            atomic,
+            max_read_bytes: MAX_READ_BYTES,
+            request_id,
+            sequence: None,
+        })
+        .await?;
     // Before the values are converted, which takes several times their memory.
     if let Some(account) = account {
         account.grow(done.encoded_len()).map_err(|error| body::memory_limit_reached(&error))?;
     }
-    let stopped_by = match done.results.last().and_then(|last| last.result.as_ref()) {
-        Some(ResultKind::Failure(failure)) if !done.applied => Some(failure.clone()),
-        _ => None,
-    };
+    let stopped_by = done.last_failure().filter(|_| atomic).cloned();
     let results =
         parts.iter().zip(done.results).map(|(part, result)| part.to_result(result.result)).collect();
-    if !done.applied {
+    if let Some(stopped_by) = stopped_by {
         let problem = rollback_problem(&parts, results, stopped_by);
         // A retry with the same idempotency key would get the same response.
         return Err(if is_idempotent { problem.without_retry() } else { problem });
@@ -240,8 +246,10 @@ impl OperationInput<'_> {
         };
         let is = match (self.if_version, self.if_absent, self.if_exists) {
             (None, false, false) => None,
+            // As in `If-Match`, no key has the version 0.
+            (Some(0), false, false) => Some(Is::Version(u64::MAX)),
             (Some(version), false, false) => Some(Is::Version(version)),
-            (None, true, false) => Some(Is::Absent(true)),
+            (None, true, false) => Some(Is::Exists(false)),
             (None, false, true) => Some(Is::Exists(true)),
             _ => {
                 return Err(Problem::invalid(
@@ -251,7 +259,7 @@ impl OperationInput<'_> {
         };
         let condition = is.map(|is| Condition { is: Some(is) });
         let writes_value = self.value.is_some() || self.encoding.is_some() || self.ttl.is_some();
-        let absent = matches!(is, Some(Is::Absent(_)));
+        let absent = matches!(is, Some(Is::Exists(false)));
         match self.op {
             OperationType::Put => {
                 let value = self.value.ok_or_else(|| Problem::invalid("a put needs a value"))?;
@@ -295,11 +303,7 @@ struct PendingResult {
 ///
 /// The writes before it were rolled back, so reads that saw them have no result either. The
 /// operations after it were not executed.
-fn rollback_problem(
-    parts: &[PendingResult],
-    mut results: Vec<BatchResult>,
-    stopped_by: Option<Failure>,
-) -> Problem {
+fn rollback_problem(parts: &[PendingResult], mut results: Vec<BatchResult>, stopped_by: Failure) -> Problem {
     let stopped = results.len().saturating_sub(1);
     results.resize_with(parts.len(), BatchResult::default);
     let mut written = HashSet::new();
@@ -313,13 +317,13 @@ fn rollback_problem(
             *result = part.rejected(&Problem::new(Kind::NotApplied, detail));
         }
     }
-    let problem = stopped_by.map_or_else(
-        || {
-            let detail = "a condition of the atomic batch is not met: nothing was written";
-            Problem::new(Reason::ConditionNotMet, detail)
-        },
-        Problem::from,
-    );
+    let problem = match stopped_by.reason() {
+        Reason::ConditionNotMet => Problem::new(
+            Reason::ConditionNotMet,
+            "a condition of the atomic batch is not met: nothing was written",
+        ),
+        _ => stopped_by.into(),
+    };
     let problem = problem.with("operation", stopped);
     match serde_json::to_string(&results) {
         Ok(results) => problem.with_serialized("results", results),
@@ -363,15 +367,13 @@ impl PendingResult {
                     BatchResult { value: shown.value, encoding: shown.encoding, version, ttl, ..done }
                 }
             },
-            Some(ResultKind::Put(put)) if put.applied => {
-                let is_new = matches!(self.condition, Some(Is::Absent(_)));
+            Some(ResultKind::Put(put)) => {
+                let is_new = matches!(self.condition, Some(Is::Exists(false)));
                 let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
                 BatchResult { version: Some(put.version), ..self.with_status(status) }
             }
-            Some(ResultKind::Put(put)) => self.rejected(&Problem::condition_not_met(put.version)),
             Some(ResultKind::Delete(delete)) if delete.deleted => done,
-            Some(ResultKind::Delete(_)) if self.condition.is_none() => self.rejected(&Problem::no_such_key()),
-            Some(ResultKind::Delete(delete)) => self.rejected(&Problem::condition_not_met(delete.version)),
+            Some(ResultKind::Delete(_)) => self.rejected(&Problem::no_such_key()),
             Some(ResultKind::Exists(exists)) => BatchResult { exists: Some(exists.exists), ..done },
             Some(ResultKind::Failure(failure)) => self.rejected(&failure.into()),
             _ => self.rejected(&failure::mismatched_result().into()),
@@ -485,7 +487,7 @@ mod tests {
         )
         .unwrap();
         let OperationKind::Put(put) = &operations[0] else { panic!("{operations:?}") };
-        assert_eq!((put.ttl_ms, put.condition.as_ref().unwrap().is), (1_500, Some(Is::Absent(true))));
+        assert_eq!((put.ttl_ms, put.condition.as_ref().unwrap().is), (1_500, Some(Is::Exists(false))));
         assert!(matches!(&operations[1], OperationKind::Get(get) if get.key[..] == [255]));
         assert!(matches!(&operations[2], OperationKind::Delete(delete) if delete.condition.is_some()));
         for bad in [
@@ -509,7 +511,7 @@ mod tests {
     }
 
     fn put(applied: bool) -> ResultKind {
-        ResultKind::Put(PutResponse { applied, version: 4 })
+        if applied { PutResponse { version: 4 }.into() } else { failure::condition_not_met(4).into() }
     }
 
     #[test]
@@ -521,9 +523,8 @@ mod tests {
             part(r#"{"op":"put","key":"k","value":1,"ifAbsent":true}"#).to_result(Some(put(true))).status,
             201
         );
-        let absent = || Some(ResultKind::Delete(proto::v1::DeleteResponse { deleted: false, version: 0 }));
+        let absent = || Some(ResultKind::Delete(proto::v1::DeleteResponse { deleted: false }));
         assert_eq!(part(r#"{"op":"delete","key":"k"}"#).to_result(absent()).status, 404);
-        assert_eq!(part(r#"{"op":"delete","key":"k","ifVersion":7}"#).to_result(absent()).status, 412);
     }
 
     #[test]
@@ -543,7 +544,7 @@ mod tests {
         let results = || {
             vec![large(), parts[1].to_result(Some(put(true))), large(), parts[3].to_result(Some(put(false)))]
         };
-        let text = rollback_problem(&parts, results(), None).to_text();
+        let text = rollback_problem(&parts, results(), failure::condition_not_met(4)).to_text();
         assert!(text.contains(r#""value":1e400"#), "the number is changed: {text}");
         let problem: serde_json::Value = serde_json::from_str(&text.replace("1e400", "1")).unwrap();
         assert_eq!(problem["status"], 412);
@@ -559,6 +560,6 @@ mod tests {
         assert_eq!(problem["results"][3]["problem"]["currentVersion"], 4);
 
         let full = proto::failure::disk_nearly_full("a");
-        assert_eq!(rollback_problem(&parts, results(), Some(full)).kind, Kind::Of(Reason::DiskFull));
+        assert_eq!(rollback_problem(&parts, results(), full).kind, Kind::Of(Reason::DiskFull));
     }
 }

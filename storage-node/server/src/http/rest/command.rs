@@ -75,14 +75,14 @@ async fn command(api: Api, request: Request) -> ApiResult {
     let count = values::read_json::<ArgumentCount>(&body)?.command.len();
     body::reserve(&parts, count * ARGUMENT_BYTES)?;
     let arguments = parse_arguments(&body)?;
-    let retry = idempotency::retry(&parts, &body)?;
+    let request_id = idempotency::request_id(&parts)?;
     drop(body);
     api.member()?;
     let operations = api.operations.with_caller(api.caller.clone());
     let context = api.context();
     let account = parts.extensions.get::<MemoryAccount>();
     let reserve = |bytes: usize| account.map_or(Ok(()), |account| account.grow(bytes));
-    let request = CommandRequest { table, arguments, retry };
+    let request = CommandRequest { table, arguments, request_id, sequence: None };
     match redis_commands::run(&operations, &context, request, reserve).await? {
         Reply::Error(message) => {
             Err(Problem::new(Kind::CommandFailed, message.as_str()).with("code", error_code(&message)))

@@ -62,7 +62,7 @@ impl Conditions {
             (Some(_), Some(_)) => {
                 return Err(Problem::invalid("a write can have either If-Match or If-None-Match, not both"));
             }
-            (None, Some(EntityTags::Any)) => Is::Absent(true),
+            (None, Some(EntityTags::Any)) => Is::Exists(false),
             (None, Some(EntityTags::List(_))) => {
                 return Err(Problem::invalid(
                     "a write supports only If-None-Match: *, which means that the key must not exist",
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_write_can_require_presence_absence_or_one_version() {
-        assert_eq!(write("if-none-match", "*"), Ok(Is::Absent(true)));
+        assert_eq!(write("if-none-match", "*"), Ok(Is::Exists(false)));
         assert_eq!(write("if-match", "*"), Ok(Is::Exists(true)));
         assert_eq!(write("if-match", "\"7\""), Ok(Is::Version(7)));
         assert_eq!(write("if-match", "\"7b\""), Ok(Is::Version(7)));

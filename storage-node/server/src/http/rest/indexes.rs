@@ -4,6 +4,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use base64::Engine as _;
+use proto::v1::query_request::Missing;
 use proto::v1::query_request::Which;
 use proto::v1::{
     AlterTableRequest, DescribeTableRequest, DescribeTableResponse, IndexRange, IndexSettings, IndexType,
@@ -280,13 +281,13 @@ fn parse_query(query: &Query, table: String, index: String) -> Result<QueryReque
     let limit = query.limit("items", "the largest page")?;
     let from = query.text("from")?;
     let to = query.text("to")?;
-    let range = (from.is_some() || to.is_some()).then_some(Which::Range(IndexRange { from, to }));
+    let range = (from.is_some() || to.is_some()).then_some(Which::Range(IndexRange { start: from, end: to }));
     let values = |text: String| IndexValues { values: text.split(',').map(str::to_owned).collect() };
     let conditions = [
         query.text("equals")?.map(Which::Equals),
-        query.text("in")?.map(values).map(Which::In),
+        query.text("in")?.map(values).map(Which::AnyOf),
         query.text("prefix")?.map(Which::Prefix),
-        query.flag("missing")?.then_some(Which::Missing(true)),
+        query.flag("missing")?.then_some(Which::Missing(Missing {})),
         range,
     ];
     let mut conditions = conditions.into_iter().flatten();
@@ -345,8 +346,8 @@ mod tests {
     fn a_query_is_read_from_its_parameters() {
         let query = asked("in=Bern,Gen%C3%A8ve&reverse=true&limit=5").unwrap();
         let values = IndexValues { values: vec!["Bern".to_owned(), "Genève".to_owned()] };
-        assert_eq!((query.which, query.reverse, query.limit), (Some(Which::In(values)), true, 5));
-        let range = IndexRange { from: Some("1".to_owned()), to: None };
+        assert_eq!((query.which, query.reverse, query.limit), (Some(Which::AnyOf(values)), true, 5));
+        let range = IndexRange { start: Some("1".to_owned()), end: None };
         assert_eq!(asked("from=1").unwrap().which, Some(Which::Range(range)));
         assert_eq!(asked("equals=").unwrap().which, Some(Which::Equals(String::new())));
         assert_eq!(asked("").unwrap().which, None);

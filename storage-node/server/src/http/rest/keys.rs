@@ -6,6 +6,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use proto::v1::lifetime::Unchanged;
 use proto::v1::{
     Condition, ContentKind, DeleteRequest, GetRequest, Item, Lifetime, Limit, ModifyRequest, PutRequest,
     Replace, condition, lifetime::Lasts, modify_request::Change,
@@ -244,24 +245,21 @@ async fn put(api: &Api, parts: &Parts, body: Body, key: Bytes, query: &Query) ->
         return Err(Problem::invalid("keepTtl and ttl exclude each other: give only one of them"));
     }
     let ttl_ms = ttl.map(values::ttl_ms).transpose()?.unwrap_or(0);
-    let retry = idempotency::retry(parts, &body)?;
+    let request_id = idempotency::request_id(parts)?;
     let must_be_new = is_absent(condition.as_ref());
     let (shown_key, key64) = views::key_members(&key);
     let content = content.into();
-    let (applied, version) = if keeps_ttl {
-        let lifetime = Some(Lifetime { lasts: Some(Lasts::Unchanged(true)) });
-        let change = Some(Change::Replace(Replace { value, content, condition, lifetime }));
-        let done = api.run(ModifyRequest { table, key, change, retry, ..ModifyRequest::default() }).await?;
-        (done.applied, done.version)
+    let version = if keeps_ttl {
+        let lifetime = Some(Lifetime { lasts: Some(Lasts::Unchanged(Unchanged {})) });
+        let change = Some(Change::Replace(Replace { value, content, lifetime }));
+        api.run(ModifyRequest { table, key, change, condition, request_id, ..ModifyRequest::default() })
+            .await?
+            .version
     } else {
-        let done = api
-            .run(PutRequest { expires_at_ms: 0, table, key, value, condition, ttl_ms, content, retry })
-            .await?;
-        (done.applied, done.version)
+        let put =
+            PutRequest { table, key, value, condition, ttl_ms, content, request_id, ..PutRequest::default() };
+        api.run(put).await?.version
     };
-    if !applied {
-        return Err(Problem::condition_not_met(version));
-    }
     let status = if must_be_new { StatusCode::CREATED } else { StatusCode::OK };
     let mut response = json(status, &Written { key: shown_key, key64, version })?;
     response.headers_mut().insert(header::ETAG, entity_tag(version, Representation::Json));
@@ -276,17 +274,14 @@ async fn delete(api: &Api, parts: &Parts, key: Bytes) -> ApiResult {
         ));
     }
     let table = url::table_in(url::full_path(parts))?;
-    let retry = idempotency::retry(parts, &[])?;
+    let request_id = idempotency::request_id(parts)?;
     let (shown_key, key64) = views::key_members(&key);
-    let conditional = condition.is_some();
-    let done = api.run(DeleteRequest { table, key, condition, retry }).await?;
-    match (done.deleted, conditional) {
-        (true, _) => json(StatusCode::OK, &Deleted { key: shown_key, key64, deleted: true }),
-        (false, true) => Err(Problem::condition_not_met(done.version)),
-        (false, false) => Err(Problem::no_such_key()),
+    if !api.run(DeleteRequest { table, key, condition, request_id, sequence: None }).await?.deleted {
+        return Err(Problem::no_such_key());
     }
+    json(StatusCode::OK, &Deleted { key: shown_key, key64, deleted: true })
 }
 
 fn is_absent(condition: Option<&Condition>) -> bool {
-    condition.is_some_and(|condition| matches!(condition.is, Some(condition::Is::Absent(true))))
+    condition.is_some_and(|condition| matches!(condition.is, Some(condition::Is::Exists(false))))
 }

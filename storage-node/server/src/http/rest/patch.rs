@@ -61,14 +61,11 @@ async fn patch(api: &Api, parts: &Parts, body: Body, key: Bytes) -> ApiResult {
     let table = url::table_in(url::full_path(parts))?;
     body::check_write(api, &table, &key, parts)?;
     let body = body::read_for(api, &table, parts, body, api.config().max_value_bytes).await?;
-    let retry = idempotency::retry(parts, &body)?;
+    let request_id = idempotency::request_id(parts)?;
     let (shown_key, key64) = views::key_members(&key);
     let change = Some(as_change(body));
-    let modify = ModifyRequest { table, key, change, retry, condition, ..ModifyRequest::default() };
+    let modify = ModifyRequest { table, key, change, request_id, condition, ..ModifyRequest::default() };
     let done = api.run(modify).await?;
-    if !done.applied {
-        return Err(Problem::condition_not_met(done.version));
-    }
     let mut response = json(StatusCode::OK, &Written { key: shown_key, key64, version: done.version })?;
     response.headers_mut().insert(header::ETAG, entity_tag(done.version, Representation::Json));
     Ok(response)

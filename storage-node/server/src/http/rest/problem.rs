@@ -121,12 +121,18 @@ impl Problem {
 
 impl From<Failure> for Problem {
     fn from(failure: Failure) -> Self {
+        if let Some(version) = failure.current_version() {
+            return Self::condition_not_met(version);
+        }
+        let is_condition = failure.reason() == Reason::ConditionNotMet;
         let delay_ms = failure.retry_delay().and_then(|delay| u64::try_from(delay.as_millis()).ok());
         let problem = Self {
             retry_after_ms: delay_ms.or(failure.is_transient().then_some(REDIRECT_DELAY_MS)),
             ..Self::new(failure.reason(), failure.message)
         };
         match failure.detail.and_then(|detail| detail.detail) {
+            // The version was rolled back.
+            None if is_condition => problem.with("currentVersion", Value::Null),
             Some(Detail::OverLimit(over)) => {
                 problem.with("what", over.what().name()).with("limit", over.limit).with("actual", over.actual)
             }
@@ -150,7 +156,7 @@ impl From<Failure> for Problem {
                 .with("percent", index.percent)
                 .with("failed", !index.failed.is_empty()),
             Some(Detail::UnknownIndex(index)) => problem.with("index", index.index),
-            Some(Detail::WrongEpoch(_) | Detail::SnapshotExpired(_) | Detail::WrongCluster(_)) | None => {
+            Some(Detail::WrongEpoch(_) | Detail::ConditionNotMet(_) | Detail::WrongCluster(_)) | None => {
                 problem
             }
         }

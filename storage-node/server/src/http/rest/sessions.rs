@@ -49,7 +49,7 @@ impl From<&Grant> for GrantView {
         Self {
             table: Some(grant.table.clone()).filter(|table| !table.is_empty()),
             partial: !grant.prefix.is_empty(),
-            rights: grant.rights().map(|right| right.as_str_name().to_ascii_lowercase()).collect(),
+            rights: grant.rights().map(|right| right.name()).collect(),
         }
     }
 }

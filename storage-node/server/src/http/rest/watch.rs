@@ -222,11 +222,7 @@ fn sse_events(response: WatchResponse, values: bool) -> Vec<Bytes> {
     let id = Some(response.token).filter(|token| !token.is_empty());
     let last = response.events.len().checked_sub(1).filter(|_| !response.items_sent);
     let changes = response.events.iter().enumerate().map(|(at, event)| {
-        sse_event(
-            event_name(event.kind()),
-            id.clone().filter(|_| Some(at) == last),
-            &change_view(event, values),
-        )
+        sse_event(&event.kind().name(), id.clone().filter(|_| Some(at) == last), &change_view(event, values))
     });
     let mut events: Vec<_> = changes.collect();
     if response.items_sent {
@@ -285,14 +281,4 @@ impl io::Write for Length {
 
 fn problem_event(failure: Failure) -> Bytes {
     sse_event("problem", None, &Problem::from(failure).to_json())
-}
-
-fn event_name(kind: EventKind) -> &'static str {
-    match kind {
-        EventKind::Put => "put",
-        EventKind::Delete => "delete",
-        EventKind::Expire => "expire",
-        EventKind::Clear => "clear",
-        EventKind::Item => "item",
-    }
 }

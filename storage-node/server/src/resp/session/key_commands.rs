@@ -8,7 +8,7 @@ use commands::reply::Reply;
 use commands::{Command, Spec};
 use placement::Slot;
 use proto::failure;
-use proto::v1::{CommandLine, ExecuteRequest};
+use proto::internal::{CommandLine, ExecuteRequest};
 use state_machine::partition::sessions::MAX_RETRY_AGE_MS;
 use storage_node::seams::clock;
 

@@ -9,7 +9,7 @@ use commands::glob::{Pattern, literal_prefix};
 use commands::reply::{Reply, Version};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
-use proto::v1::{ListSubscriptionsRequest, PubSubChannel};
+use proto::internal::{ListSubscriptionsRequest, PubSubChannel};
 use proto::{Right, failure};
 use storage_node::admission::pattern_pacer::StepCount;
 use storage_node::security::access::Action;

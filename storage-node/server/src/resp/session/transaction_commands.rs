@@ -5,7 +5,7 @@ use commands::reply::Reply;
 use commands::spec::Merge;
 use placement::Slot;
 use proto::failure;
-use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
+use proto::internal::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use state_machine::partition::execution::{WATCH, keys_of};
 use storage_node::seams::clock;
 

@@ -14,8 +14,9 @@ use commands::events::EventFlags;
 use commands::glob::{self, literal_prefix};
 use placement::TableName;
 use placement::empty_key::stored_key;
+use proto::internal::SubscriptionKind;
+use proto::v1::Interest;
 use proto::v1::interest::Which;
-use proto::v1::{Interest, SubscriptionKind};
 use storage_node::admission::pattern_pacer::StepCount;
 use storage_node::pub_sub::Message;
 
@@ -168,7 +169,7 @@ fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::SubscriptionKind::{Channel, Pattern, Shard};
+    use proto::internal::SubscriptionKind::{Channel, Pattern, Shard};
 
     use super::WatchedKeys::{Key, Prefix};
     use super::*;

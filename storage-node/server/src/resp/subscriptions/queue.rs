@@ -191,7 +191,7 @@ impl Push {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use proto::v1::SubscriptionKind;
+    use proto::internal::SubscriptionKind;
     use storage_node::observability::Protocol;
 
     use super::*;

@@ -162,7 +162,7 @@ fn change_of(event: Event) -> Option<Notification> {
         Kind::Delete => "del",
         Kind::Expire => "expired",
         // Redis sends no notification for FLUSHDB.
-        Kind::Clear | Kind::Item => return None,
+        Kind::Clear | Kind::Item | Kind::Unspecified => return None,
     };
     let events = event.redis_events.map_or(implied.into(), Bytes::from);
     // A copy, because a key from another node keeps its whole response.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use commands::reply::{Reply, Version};
 use parking_lot::Mutex;
-use proto::v1::KeyAccess;
+use proto::internal::KeyAccess;
 use tokio::sync::Notify;
 
 use super::CHANNEL;

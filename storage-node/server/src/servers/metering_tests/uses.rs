@@ -8,9 +8,11 @@ use bytes::Bytes;
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use proto::v1::interest::Which;
+use proto::v1::query_request::Missing;
 use proto::v1::{
     BeginWatch, ExistsRequest, GetRequest, Interest, KeyRange, MapRequest, Operation, PutRequest,
-    QueryRequest, Retry, ScanRequest, StreamRequest, WatchRequest, operation, query_request, watch_request,
+    QueryRequest, ScanRequest, Sequence, StreamRequest, WatchRequest, operation, query_request,
+    watch_request,
 };
 use storage_node::observability::Protocol;
 use storage_node::router::read_snapshots::MAX_SNAPSHOT_TTL;
@@ -326,7 +328,7 @@ impl<'a> Generator<'a> {
             "Query" => only(frame(&QueryRequest {
                 table: OWN_TABLE.to_owned(),
                 index: INDEX.to_owned(),
-                which: Some(query_request::Which::Missing(true)),
+                which: Some(query_request::Which::Missing(Missing {})),
                 limit,
                 snapshot_ms,
                 ..Default::default()
@@ -346,7 +348,7 @@ impl<'a> Generator<'a> {
                         table: OWN_TABLE.to_owned(),
                         key: format!("numbered{number}").into(),
                         value: "{}".into(),
-                        retry: Some(Retry { client, sequence: 1, ..Retry::default() }),
+                        sequence: Some(Sequence { client_id: client, number: 1, ..Sequence::default() }),
                         ..Default::default()
                     })
                 };

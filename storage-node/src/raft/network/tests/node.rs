@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use placement::{ClusterId, NodeId};
 use prost::Message as _;
 use proto::OperationKind;
-use proto::v1::peer_server::Peer as PeerContract;
-use proto::v1::*;
+use proto::internal::peer_server::Peer as PeerContract;
+use proto::internal::*;
+use proto::v1::{GetResponse, Item, Operation, Result};
 use tokio::net::TcpListener;
 use tonic::transport::server::{Connected, TcpIncoming};
 use tonic::{Request, Response, Status, Streaming};
@@ -225,7 +226,7 @@ impl PeerContract for Service {
 
     async fn fetch_snapshot(
         &self,
-        _: Request<proto::v1::FetchSnapshotRequest>,
+        _: Request<proto::internal::FetchSnapshotRequest>,
     ) -> std::result::Result<Response<Self::FetchSnapshotStream>, Status> {
         not_implemented()
     }

@@ -8,8 +8,8 @@ use openraft::errors::StreamingError;
 use openraft::network::{NetSnapshot, RPCOption, RaftNetworkFactory};
 use openraft::storage::Snapshot;
 use placement::{PartitionId, ReplicaId};
-use proto::v1::snapshot_chunk::Chunk;
-use proto::v1::{SnapshotChunk, SnapshotEnd, SnapshotFile, SnapshotHead};
+use proto::internal::snapshot_chunk::Chunk;
+use proto::internal::{SnapshotChunk, SnapshotEnd, SnapshotFile, SnapshotHead};
 use tonic::{Code, Status};
 
 use super::exchange::Recorder;

@@ -1,10 +1,11 @@
 use placement::{BucketRange, Move, PartitionId, ReplicaId};
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
-use proto::v1::{
-    AdvanceMove, AlterTableRequest, Descriptor, GroupReport, MoveStage, NodeEntry, NodeState as StateMessage,
-    RecordSplit, RegisterNode, RejectionKind, ReportRequest, StartMerge, StartSplit, TableOptions,
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{
+    AdvanceMove, Descriptor, GroupReport, RecordSplit, RegisterNode, RejectionKind, ReportRequest,
+    StartMerge, StartSplit,
 };
+use proto::v1::{AlterTableRequest, MoveStage, NodeEntry, NodeState as StateMessage, TableOptions};
 
 use super::*;
 use crate::meta::rebalancing::{plan, reshapes};

@@ -1,4 +1,5 @@
-use proto::v1::{DamageReport, GroupReport, NodeState as State, ReportRequest};
+use proto::internal::{GroupReport, ReportRequest};
+use proto::v1::{DamageReport, NodeState as State};
 
 use super::*;
 use crate::meta::testing::{cluster, group, must, node, node_state, start_move, table};

@@ -1,11 +1,11 @@
-use proto::v1::meta_command::Command;
-use proto::v1::meta_result::Outcome;
-use proto::v1::problem::Severity;
-use proto::v1::{
-    AdvanceMove, AlterTableRequest, ChangeSettings, DropTable, GroupReport, IndexReport, IndexSettings,
-    InitCluster, MetaCommand, NodeLoad, NodeState, RegisterNode, ReportRequest, SetNodeState, SettingUpdate,
-    StartMoves,
+use proto::internal::meta_command::Command;
+use proto::internal::meta_result::Outcome;
+use proto::internal::{
+    AdvanceMove, ChangeSettings, DropTable, GroupReport, IndexReport, InitCluster, MetaCommand, RegisterNode,
+    ReportRequest, SetNodeState, StartMoves,
 };
+use proto::v1::problem::Severity;
+use proto::v1::{AlterTableRequest, IndexSettings, NodeLoad, NodeState, SettingUpdate};
 
 use super::*;
 use crate::meta::problems::ProblemList;

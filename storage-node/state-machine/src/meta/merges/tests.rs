@@ -1,9 +1,8 @@
 use placement::{Bucket, ReplicaId, Revision, TableId};
 use proptest::prelude::*;
-use proto::v1::meta_command::Command;
-use proto::v1::{
-    CancelMove, DropTable, MetaCommand, MoveStage, NodeState, RecordSplit, RejectionKind, StartMoves,
-};
+use proto::internal::meta_command::Command;
+use proto::internal::{CancelMove, DropTable, MetaCommand, RecordSplit, RejectionKind, StartMoves};
+use proto::v1::{MoveStage, NodeState};
 
 use super::*;
 use crate::meta::moves::{MoveObservation, MovePolicy, next_step};
@@ -35,7 +34,8 @@ fn carry_out(state: &mut MetaState) {
         let from = from.into();
         let to = to.into();
         let ending = Done.into();
-        let advance = proto::v1::AdvanceMove { id, from, to, ending, ..proto::v1::AdvanceMove::default() };
+        let advance =
+            proto::internal::AdvanceMove { id, from, to, ending, ..proto::internal::AdvanceMove::default() };
         must(state, Command::AdvanceMove(advance));
     }
 }
@@ -156,7 +156,7 @@ fn a_merge_can_be_aborted_only_until_the_partition_is_absorbed() {
         let mut state = state.clone();
         !matches!(
             crate::meta::testing::apply(&mut state, advance(2, from, to)).outcome,
-            Some(proto::v1::meta_result::Outcome::Rejected(_))
+            Some(proto::internal::meta_result::Outcome::Rejected(_))
         )
     };
     must(&mut state, start(1, 2));
@@ -223,7 +223,7 @@ fn impossible_merges_and_unrelated_moves_during_a_merge_are_rejected() {
         "the partition is being merged"
     );
     assert_eq!(rejected(&mut state, start(1, 2)), RejectionKind::MergeRejected);
-    let split = Command::StartSplit(proto::v1::StartSplit { partition: 1, first_bucket: 3 });
+    let split = Command::StartSplit(proto::internal::StartSplit { partition: 1, first_bucket: 3 });
     assert_eq!(rejected(&mut state, split), RejectionKind::SplitRejected);
     assert_eq!(
         rejected(&mut state, advance(2, Stage::Gathering, Stage::Freezing)),
@@ -321,7 +321,7 @@ fn a_merge_waits_while_a_replica_is_being_moved_for_it() {
     let from = MoveStage::Queued.into();
     let to = MoveStage::CatchingUp.into();
     let ending = MoveStage::Done.into();
-    let begin = proto::v1::AdvanceMove { id, from, to, ending, detail: String::new() };
+    let begin = proto::internal::AdvanceMove { id, from, to, ending, detail: String::new() };
     must(&mut state, Command::AdvanceMove(begin));
     assert!(matches!(next(&state), GatherStep::Wait(_)), "the move has started");
 }

@@ -1,7 +1,8 @@
 //! Membership of the meta group: single decisions as tables, and whole scenarios from one voter to
 //! five and back.
 
-use proto::v1::{NodeState as StateMessage, RegisterNode};
+use proto::internal::RegisterNode;
+use proto::v1::NodeState as StateMessage;
 
 use super::*;
 use crate::meta::testing::{cluster, entry, group, must, node, node_state};
@@ -122,7 +123,10 @@ fn the_group_grows_from_one_voter_to_three_in_one_change() {
     );
     for number in 4..=9 {
         let node = Some(entry(number, &format!("zone-{number}")));
-        must(&mut scenario.state, proto::v1::meta_command::Command::RegisterNode(RegisterNode { node }));
+        must(
+            &mut scenario.state,
+            proto::internal::meta_command::Command::RegisterNode(RegisterNode { node }),
+        );
         scenario.alive.insert(crate::meta::testing::node(number));
     }
     scenario.run();
@@ -195,7 +199,7 @@ fn voters_are_spread_over_zones() {
     must(&mut state, crate::meta::testing::init());
     let join = |state: &mut MetaState, number: u8, zone: &str| {
         let node = Some(entry(number, zone));
-        must(state, proto::v1::meta_command::Command::RegisterNode(RegisterNode { node }));
+        must(state, proto::internal::meta_command::Command::RegisterNode(RegisterNode { node }));
     };
     for (number, zone) in [(2, "zone-1"), (3, "zone-1")] {
         join(&mut state, number, zone);

@@ -4,7 +4,8 @@
 use std::collections::{BTreeSet, HashSet, VecDeque};
 
 use placement::PartitionId;
-use proto::v1::{AlterTableRequest, CancelMove, FollowerReport, NodeState};
+use proto::internal::{CancelMove, FollowerReport};
+use proto::v1::{AlterTableRequest, NodeState};
 
 use super::*;
 use crate::meta::testing::{apply, cluster, must, node, node_state, replicas, start_move, table};

@@ -1,5 +1,6 @@
-use proto::v1::meta_command::Command;
-use proto::v1::{BackupJob, EndJob, GroupReport, NodeLoad, ReportRequest, SettingsReport, StartJob};
+use proto::internal::meta_command::Command;
+use proto::internal::{EndJob, GroupReport, ReportRequest, SettingsReport, StartJob};
+use proto::v1::{BackupJob, NodeLoad};
 
 use super::rules::MINUTE;
 use super::*;
@@ -207,7 +208,7 @@ fn the_documentation_has_the_same_rules() {
     let page = std::fs::read_to_string(path).unwrap();
     for rule in &RULES {
         let stages = rule.severities.iter().map(|(from_ms, severity)| {
-            let severity = severity.as_str_name().to_lowercase();
+            let severity = severity.name();
             match *from_ms {
                 0 => format!("{severity} at once"),
                 MINUTE => format!("{severity} after 1 min"),
@@ -215,7 +216,7 @@ fn the_documentation_has_the_same_rules() {
             }
         });
         let stages = stages.collect::<Vec<_>>().join(", ");
-        let row = format!("| `{}` | {stages} |", rule.kind.as_str_name().to_lowercase());
+        let row = format!("| `{}` | {stages} |", rule.kind.name());
         assert!(page.contains(&row), "docs/operating/observability.md lacks the row {row}");
     }
 }

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use placement::{Leaders, Partition, place_table};
 use prost::Message as _;
-use proto::v1::{
-    AdvanceMove, BucketOperations, CreateTable, DamageReport, DamagedReplica, Descriptor, GroupReport,
-    LoadSample, MoveStage, NodeList, NodeLoad, NodeState, RecordSplit, RegisterNode, ReportRequest,
+use proto::internal::{
+    AdvanceMove, BucketOperations, CreateTable, Descriptor, GroupReport, LoadSample, NodeList, RecordSplit,
+    RegisterNode, ReportRequest,
 };
+use proto::v1::{DamageReport, DamagedReplica, MoveStage, NodeLoad, NodeState};
 
 use super::*;
 use crate::meta::leader_log::LeaderLog;

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use placement::{Bucket, Epoch, NodeId, Partition, PartitionId};
-use proto::v1::{Absorb, Descriptor, GroupReport, Split, Thaw};
+use proto::internal::{Absorb, Descriptor, GroupReport, Split, Thaw};
 
 use super::Survivor;
 use crate::meta::state::MetaState;

@@ -1,7 +1,9 @@
 use bytes::Bytes;
 use placement::Move;
-use proto::v1::meta_command::Command;
-use proto::v1::{AdvanceMerge, Descriptor, GroupReport, RecordSplit, RejectionKind, StartMerge, StartSplit};
+use proto::internal::meta_command::Command;
+use proto::internal::{
+    AdvanceMerge, Descriptor, GroupReport, RecordSplit, RejectionKind, StartMerge, StartSplit,
+};
 
 use super::*;
 use crate::meta::drain::nodes_to_empty;
@@ -274,7 +276,7 @@ fn moves_end_and_their_new_voters_count() {
         let from = from.into();
         let to = to.into();
         let ending = MoveStage::Done.into();
-        let advance = proto::v1::AdvanceMove { id: id.0, from, to, ending, detail: String::new() };
+        let advance = proto::internal::AdvanceMove { id: id.0, from, to, ending, detail: String::new() };
         must(&mut state, Command::AdvanceMove(advance));
     }
     recover(&mut state, &[3, 4]);

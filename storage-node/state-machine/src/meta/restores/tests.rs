@@ -1,9 +1,9 @@
 use placement::{PartitionId, Revision};
-use proto::v1::meta_command::Command;
-use proto::v1::{
-    AlterTableRequest, BackupJob, BackupSource, DropTable, GroupReport, IndexReport, IndexSettings,
-    RejectionKind, ReportRequest, RestoreReport, StartJob, backup_job,
+use proto::internal::meta_command::Command;
+use proto::internal::{
+    DropTable, GroupReport, IndexReport, RejectionKind, ReportRequest, RestoreReport, StartJob,
 };
+use proto::v1::{AlterTableRequest, BackupJob, BackupSource, IndexSettings, backup_job};
 
 use super::*;
 use crate::meta::MapCache;

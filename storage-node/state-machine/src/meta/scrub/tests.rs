@@ -1,4 +1,4 @@
-use proto::v1::meta_command::Command;
+use proto::internal::meta_command::Command;
 
 use super::*;
 use crate::meta::testing::{assert_consistent, cluster, must, node, table};

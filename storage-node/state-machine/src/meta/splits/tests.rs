@@ -1,7 +1,8 @@
 use placement::Move;
 use proptest::prelude::*;
-use proto::v1::meta_command::Command;
-use proto::v1::{AlterTableRequest, CancelMove, DropTable, MetaCommand, RejectionKind, StartMoves};
+use proto::internal::meta_command::Command;
+use proto::internal::{CancelMove, DropTable, MetaCommand, RejectionKind, StartMoves};
+use proto::v1::AlterTableRequest;
 
 use super::*;
 use crate::meta::testing::{

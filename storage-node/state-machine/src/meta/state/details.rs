@@ -7,10 +7,9 @@ use placement::{
     Bucket, BucketRange, Epoch, Move, Node, PartitionId, Replica, ReplicaId, Revision, Table, TableId,
 };
 use proto::convert::{self, BadMessage};
-use proto::v1::pending_merge::Stage;
-use proto::v1::{
-    Addresses, MoveStage, NodeEntry, PartitionBootstrap, StoredMove, TableEntry, TableRestore, TableSettings,
-};
+use proto::internal::pending_merge::Stage;
+use proto::internal::{PartitionBootstrap, StoredMove};
+use proto::v1::{Addresses, MoveStage, NodeEntry, TableEntry, TableRestore, TableSettings};
 
 /// The id of a move. It is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -183,13 +182,13 @@ impl BootstrapData {
             split: self.split.as_ref().map(Into::into),
             merge: self
                 .merge
-                .map(|merge| proto::v1::PendingMerge { into: merge.into.0, stage: merge.stage.into() }),
+                .map(|merge| proto::internal::PendingMerge { into: merge.into.0, stage: merge.stage.into() }),
             recovery: self.recovery.map_or(0, |replica| replica.0),
         }
     }
 }
 
-impl From<&PendingSplit> for proto::v1::PendingSplit {
+impl From<&PendingSplit> for proto::internal::PendingSplit {
     fn from(split: &PendingSplit) -> Self {
         Self {
             child: split.child.0,
@@ -200,10 +199,10 @@ impl From<&PendingSplit> for proto::v1::PendingSplit {
     }
 }
 
-impl TryFrom<&proto::v1::PendingSplit> for PendingSplit {
+impl TryFrom<&proto::internal::PendingSplit> for PendingSplit {
     type Error = BadMessage;
 
-    fn try_from(split: &proto::v1::PendingSplit) -> Result<Self, BadMessage> {
+    fn try_from(split: &proto::internal::PendingSplit) -> Result<Self, BadMessage> {
         Ok(Self {
             child: PartitionId(split.child),
             first: convert::bucket_range(split.first_bucket, split.first_bucket)?.first,
@@ -213,10 +212,10 @@ impl TryFrom<&proto::v1::PendingSplit> for PendingSplit {
     }
 }
 
-impl TryFrom<&proto::v1::PendingMerge> for PendingMerge {
+impl TryFrom<&proto::internal::PendingMerge> for PendingMerge {
     type Error = BadMessage;
 
-    fn try_from(merge: &proto::v1::PendingMerge) -> Result<Self, BadMessage> {
+    fn try_from(merge: &proto::internal::PendingMerge) -> Result<Self, BadMessage> {
         let stage = Stage::try_from(merge.stage)
             .map_err(|_| BadMessage::new(format!("unknown merge stage {}", merge.stage)))?;
         Ok(Self { into: PartitionId(merge.into), stage })

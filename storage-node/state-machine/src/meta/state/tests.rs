@@ -5,12 +5,12 @@ use bytes::Bytes;
 use placement::{ClusterId, Move, Revision, TableName};
 use proptest::prelude::*;
 use proto::convert;
-use proto::v1::change_meta::Change;
-use proto::v1::{
-    AdvanceMove, AlterTableRequest, CancelMove, ChangeMeta, DropTable, MetaVoters, Move as MoveMessage,
-    MoveStage, NodeState as StateMessage, RegisterNode, RejectionKind, SetNodeState, StartMoves,
-    TableOptions,
+use proto::internal::change_meta::Change;
+use proto::internal::{
+    AdvanceMove, CancelMove, ChangeMeta, DropTable, MetaVoters, RegisterNode, RejectionKind, SetNodeState,
+    StartMoves,
 };
+use proto::v1::{AlterTableRequest, Move as MoveMessage, MoveStage, NodeState as StateMessage, TableOptions};
 
 use super::*;
 use crate::meta::map_cache::{MapCache, apply_changes};

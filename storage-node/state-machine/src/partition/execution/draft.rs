@@ -14,10 +14,11 @@ use std::ops::{AddAssign, SubAssign};
 
 use bytes::Bytes;
 use placement::Bucket;
-use proto::v1::item_write::Kind;
-use proto::v1::{
-    ChannelMessage, Failure, ItemWrite, MessagePosition, MessageWrite, Reason, TableSettings, TreeNodeWrite,
+use proto::internal::item_write::Kind;
+use proto::internal::{
+    ChannelMessage, ItemWrite, MessagePosition, MessageWrite, PartitionSettings, TreeNodeWrite,
 };
+use proto::v1::{Failure, Reason};
 
 use self::events::PendingEvents;
 use self::items::{Items, RetainedWrites, Write};
@@ -110,7 +111,7 @@ pub(super) enum ItemChange {
 impl Draft {
     pub fn new(
         progress: &Progress,
-        settings: Option<&TableSettings>,
+        settings: Option<&PartitionSettings>,
         constraint: ValueConstraint,
         indexes: Indexes,
     ) -> Self {

@@ -1,14 +1,17 @@
 //! Adds one request to the next entry: detects duplicates, runs its units, and stores their responses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
 use placement::{Bucket, BucketRange};
+use prost::Message as _;
 use proto::OperationKind;
-use proto::v1::{
-    BatchResponse, ClearBuckets, ClearRequest, ClearResponse, ExecuteRequest, Failure, Reason,
-    Result as OperationResult, Retry,
+use proto::internal::{
+    ClearBuckets, ClearRequest, ClearResponse, ExecuteRequest, OperationEnvironment, PartitionRequest,
+    PartitionResponse, Retry,
 };
+use proto::request::RequestKind;
+use proto::v1::{BatchResponse, Failure, Reason, Result as OperationResult};
 
 use super::draft::{EffectSize, LOOKUP_BYTES};
 use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, MeteredResult, Stop, Tier};
@@ -19,7 +22,9 @@ use super::{Host, Interruption, ReadView, WriteRequest, redis};
 use crate::keys;
 use crate::partition::ItemOrder;
 use crate::partition::request_ids::{self, PendingRequestIds};
-use crate::partition::sessions::{PendingSessions, SESSION_MEMORY, Verdict, stored_response};
+use crate::partition::sessions::{
+    MAX_RESPONSE_BYTES, PendingSessions, SESSION_MEMORY, Verdict, stored_response, unknown,
+};
 
 /// A batch or an expiry begins no further operation after this much work, so that other requests get their turn.
 const MAX_BATCH_WORK_BYTES: usize = MAX_WORK_BYTES / 4;
@@ -59,9 +64,11 @@ pub(super) struct RequestProgress {
     /// The results of the first operations of a batch.
     pub results: Vec<OperationResult>,
     pub read_bytes: usize,
+    /// The positions of the operations of a batch that must not run again.
+    pub overtaken: BTreeSet<usize>,
 }
 
-type Response = Result<OperationResult, Interruption>;
+type Response = Result<PartitionResponse, Interruption>;
 
 impl EntryBuilder<'_> {
     /// Returns the response, which holds once the entry is applied. An operation with an error has done nothing,
@@ -70,23 +77,34 @@ impl EntryBuilder<'_> {
         if self.view.descriptor.frozen_for.is_some() {
             return Err(Interruption::NotOwned);
         }
-        let operation = match request {
-            WriteRequest::Operation { operation, .. } => operation,
+        let request = match request {
+            WriteRequest::Operation { request, .. } => request,
             WriteRequest::Expire(keys) => return self.expire(keys),
         };
-        if let Some(response) = self.admit(operation)? {
+        let operation = request.operation();
+        if operation.is_some_and(OperationKind::may_span_partitions) {
+            return self.batch(request);
+        }
+        let retry = request.retry.as_ref().filter(|_| may_change_data(request));
+        let bucket = match request.clear_request() {
+            Some(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
+            None => self.bucket_for_request_id(retry, request.first_key()),
+        };
+        if let Some(response) = self.admit(retry, bucket)? {
             return Ok(response);
         }
-        match operation {
-            OperationKind::Execute(request) => self.execute(request),
-            OperationKind::Clear(clear) => self.clear(clear),
-            _ if !self.owns_keys(operation) => Err(Interruption::NotOwned),
-            _ if operation.may_span_partitions() => self.batch(operation),
-            _ => self.operation(operation),
+        match (&request.content, operation) {
+            (Some(RequestKind::Execute(execute)), _) => self.execute(execute, retry),
+            (Some(RequestKind::Clear(clear)), _) => self.clear(clear, retry),
+            (_, Some(operation)) if self.owns_keys(operation) => self.operation(request, operation, retry),
+            (_, Some(_)) => Err(Interruption::NotOwned),
+            (_, None) => {
+                Ok(proto::failure::invalid("this node does not support the type of the request").into())
+            }
         }
     }
 
-    fn execute(&mut self, request: &ExecuteRequest) -> Response {
+    fn execute(&mut self, request: &ExecuteRequest, retry: Option<&Retry>) -> Response {
         let counter = self.writer.draft.counter;
         let response = redis::write(request, self.view, &mut self.writer, self.host)?.into();
         let has_effects = self.writer.draft.counter > counter;
@@ -96,38 +114,91 @@ impl EntryBuilder<'_> {
         // A request without effects may run again. But once a retry has its response, the first attempt must not
         // run, however late it arrives.
         let is_final = |retry: &&Retry| has_effects || retry.attempt > 0 || retry.of_request_id;
-        self.remember(request.retry.as_ref().filter(is_final), &response);
+        self.remember(retry.filter(is_final), &response);
         Ok(response)
     }
 
     /// Runs the first operations of a batch that is not atomic. The node of the client sends the others again.
-    fn batch(&mut self, batch: &OperationKind) -> Response {
-        for operation in batch.inner().skip(self.request.results.len()) {
-            let is_first = self.request.results.is_empty();
-            if !is_first && !self.has_room()? {
+    fn batch(&mut self, request: &PartitionRequest) -> Response {
+        let batch =
+            request.operation().filter(|batch| self.owns_keys(batch)).ok_or(Interruption::NotOwned)?;
+        if self.request.results.is_empty() {
+            self.request.overtaken = self.find_overtaken(request, batch)?;
+        }
+        for (position, operation) in batch.inner().enumerate().skip(self.request.results.len()) {
+            if position > 0 && !self.has_room()? {
                 break;
             }
-            match self.admit(operation).transpose().unwrap_or_else(|| self.operation(operation)) {
+            let retry = retry_in_batch(request, position, operation);
+            let retry = retry.as_ref();
+            let stored = self.admit_in_batch(position, operation, retry);
+            match stored.transpose().unwrap_or_else(|| self.operation(request, operation, retry)) {
                 // The earlier operations have effects. So an error is reported when this one is sent again.
-                Err(Interruption::NoRoom | Interruption::State(_)) if !is_first => break,
-                result => self.request.results.push(result?),
+                Err(Interruption::NoRoom | Interruption::State(_)) if position > 0 => break,
+                response => self.request.results.push(response?.into_result()),
             }
         }
-        for operation in batch.inner().skip(self.request.results.len()) {
-            let result = self.admit(operation).ok().flatten().unwrap_or_else(deferred);
-            self.request.results.push(result);
+        for (position, operation) in batch.inner().enumerate().skip(self.request.results.len()) {
+            let retry = retry_in_batch(request, position, operation);
+            let stored = self.admit_in_batch(position, operation, retry.as_ref());
+            self.request
+                .results
+                .push(stored.ok().flatten().map_or_else(deferred, PartitionResponse::into_result));
         }
-        Ok(BatchResponse { results: std::mem::take(&mut self.request.results), applied: true }.into())
+        Ok(BatchResponse { results: std::mem::take(&mut self.request.results) }.into())
     }
 
-    /// Runs an operation, an atomic batch or a transaction.
-    fn operation(&mut self, operation: &OperationKind) -> Response {
-        match self.run_and_commit(operation) {
+    fn admit_in_batch(
+        &mut self,
+        position: usize,
+        operation: &OperationKind,
+        retry: Option<&Retry>,
+    ) -> Result<Option<PartitionResponse>, Interruption> {
+        if self.request.overtaken.contains(&position) {
+            return Ok(Some(unknown("an earlier attempt of the batch has run a later write of its key")));
+        }
+        self.admit(retry, self.bucket_for_request_id(retry, operation.first_key()))
+    }
+
+    /// The operations of a repeated batch with a request id that have no stored response, although a later write of
+    /// their key has one. These are reads and failed writes. They must not run again, out of order.
+    fn find_overtaken(
+        &mut self,
+        request: &PartitionRequest,
+        batch: &OperationKind,
+    ) -> Result<BTreeSet<usize>, Interruption> {
+        let mut overtaken = BTreeSet::new();
+        if !request.retry.as_ref().is_some_and(|retry| retry.of_request_id) || batch.has_distinct_keys() {
+            return Ok(overtaken);
+        }
+        let mut written = HashSet::new();
+        let operations: Vec<_> = batch.inner().collect();
+        for (position, operation) in operations.into_iter().enumerate().rev() {
+            let retry = retry_in_batch(request, position, operation);
+            let bucket = self.bucket_for_request_id(retry.as_ref(), operation.first_key());
+            let verdict = retry.map(|retry| self.judge_request_id(&retry, bucket)).transpose()?;
+            if verdict.is_some_and(|verdict| !matches!(verdict, Verdict::Apply)) {
+                written.extend(operation.keys());
+            } else if operation.keys().iter().any(|key| written.contains(key)) {
+                overtaken.insert(position);
+            }
+        }
+        Ok(overtaken)
+    }
+
+    /// Runs an operation, an atomic batch or a transaction of a request.
+    fn operation(
+        &mut self,
+        request: &PartitionRequest,
+        operation: &OperationKind,
+        retry: Option<&Retry>,
+    ) -> Response {
+        match self.run_and_commit(operation, request.environment.unwrap_or_default(), retry) {
             Ok(response) => Ok(response),
             Err(Stop::Interrupted(interruption)) => Err(interruption),
             Err(Stop::Rejected(failure)) => {
-                // A failed write changed nothing, and may run again. But the rollback of a transaction is final.
-                let retry = operation.retry().filter(|_| failure.failed_operation().is_some());
+                // Any other failed write changed nothing, and may run again.
+                let retry = retry.filter(|_| failure.is_final());
                 if let Some(failure) = retry.and_then(|_| self.no_space_for_request_id()) {
                     return Ok(failure);
                 }
@@ -138,18 +209,24 @@ impl EntryBuilder<'_> {
         }
     }
 
-    fn run_and_commit(&mut self, operation: &OperationKind) -> MeteredResult<OperationResult> {
+    fn run_and_commit(
+        &mut self,
+        operation: &OperationKind,
+        environment: OperationEnvironment,
+        retry: Option<&Retry>,
+    ) -> MeteredResult<PartitionResponse> {
+        let has_space = self.writer.no_space.is_none();
         let earlier_bytes =
             self.writer.draft.entry_size.logged.saturating_sub(self.request.earlier_size.logged);
         let store = self.writer.begin(self.view);
-        let mut unit = NativeUnit { store, has_unmet_condition: false, read_bytes: self.request.read_bytes };
+        let mut unit = NativeUnit { store, environment, read_bytes: self.request.read_bytes };
         if unit.read_bytes > 0 {
             unit.store.add_reply(unit.read_bytes)?;
         }
         let response = unit.run(operation)?.into();
         let effect_bytes = unit.store.effect_size().logged;
         let room = MAX_WRITTEN_BYTES.saturating_sub(effect_bytes);
-        let stored = operation.retry().map(|retry| (retry, stored_response(retry, &response, room)));
+        let stored = retry.map(|retry| (retry, stored_response(retry, &response, room, has_space)));
         let bytes = effect_bytes + stored.as_ref().map_or(0, |(_, stored)| stored.len());
         if earlier_bytes > 0 && earlier_bytes + bytes > MAX_WRITTEN_BYTES {
             return Err(Interruption::NoRoom.into());
@@ -166,7 +243,7 @@ impl EntryBuilder<'_> {
     /// An item that cannot be read or removed does not keep the others. Its error is the response.
     fn expire(&mut self, keys: &[Bytes]) -> Response {
         let descriptor = self.view.descriptor;
-        let mut response = Ok(OperationResult::default());
+        let mut response = Ok(PartitionResponse::default());
         for key in keys.iter().filter(|key| descriptor.bucket_of(key).is_some()) {
             let mut store = self.writer.begin(self.view);
             match store.expire(key).and_then(|()| store.commit()) {
@@ -184,7 +261,7 @@ impl EntryBuilder<'_> {
     }
 
     /// Removes everything in a bucket range, as far as the partition owns it. It must own the first bucket.
-    fn clear(&mut self, clear: &ClearRequest) -> Response {
+    fn clear(&mut self, clear: &ClearRequest, retry: Option<&Retry>) -> Response {
         let ReadView { descriptor, state, tier, .. } = self.view;
         let owned = |bucket: u32| {
             let bucket = u16::try_from(bucket).ok().map(Bucket);
@@ -228,7 +305,7 @@ impl EntryBuilder<'_> {
         self.writer.draft.counter += 1;
         *self.clear = Some(ClearBuckets { first_bucket: clear.first_bucket, last_bucket, occupied });
         let response = ClearResponse { last_bucket }.into();
-        self.remember(clear.retry.as_ref(), &response);
+        self.remember(retry, &response);
         Ok(response)
     }
 
@@ -249,15 +326,24 @@ impl EntryBuilder<'_> {
         operation.key().map_or_else(|| operation.keys().into_iter().all(is_owned), is_owned)
     }
 
+    /// The bucket that stores the request id of a write: that of its first key.
+    fn bucket_for_request_id(&self, retry: Option<&Retry>, key: Option<&Bytes>) -> Option<Bucket> {
+        retry.filter(|retry| retry.of_request_id).and_then(|_| self.view.descriptor.bucket_of(key?))
+    }
+
     /// Begins an operation. Returns its response if it must not run: it may have been applied, or its user has no
     /// room for a further retry record.
-    fn admit(&mut self, operation: &OperationKind) -> Result<Option<OperationResult>, Interruption> {
+    fn admit(
+        &mut self,
+        retry: Option<&Retry>,
+        bucket: Option<Bucket>,
+    ) -> Result<Option<PartitionResponse>, Interruption> {
         self.retry_record = RetryRecord::None;
         self.writer.stores_request_id = false;
-        let Some(retry) = operation.retry().filter(|_| may_change_data(operation)) else { return Ok(None) };
+        let Some(retry) = retry else { return Ok(None) };
         let clock_ms = self.view.clocks.partition_ms;
         let (verdict, share) = if retry.of_request_id {
-            (self.judge_request_id(operation, retry)?, Some(&self.retry_shares.request_ids))
+            (self.judge_request_id(retry, bucket)?, Some(&self.retry_shares.request_ids))
         } else {
             let verdict = self.sessions.judge(retry, self.user, clock_ms);
             // The requests in progress bound the sessions of nodes.
@@ -265,19 +351,29 @@ impl EntryBuilder<'_> {
             self.retry_record = if is_new { RetryRecord::NewSession } else { RetryRecord::Session };
             (verdict, is_new.then_some(&self.retry_shares.sessions))
         };
-        Ok(verdict.into_result().or_else(|| share?.check(self.user, clock_ms).err().map(Into::into)))
+        let Some(response) = verdict.into_result() else {
+            return Ok(share.and_then(|share| share.check(self.user, clock_ms).err()).map(Into::into));
+        };
+        match self.count_replay(response.encoded_len()) {
+            Err(Stop::Interrupted(interruption)) => Err(interruption),
+            // The response has passed the limits before.
+            Ok(()) | Err(Stop::Rejected(_)) => Ok(Some(response)),
+        }
     }
 
-    fn judge_request_id(
-        &mut self,
-        operation: &OperationKind,
-        retry: &Retry,
-    ) -> Result<Verdict, Interruption> {
+    /// A large stored response needs as much memory as the reads that it replaces.
+    fn count_replay(&mut self, bytes: usize) -> MeteredResult<()> {
+        if bytes > MAX_RESPONSE_BYTES {
+            let mut store = self.writer.begin(self.view);
+            store.meter.charge(bytes)?;
+            store.add_reply(self.request.read_bytes + bytes)?;
+            self.request.read_bytes += bytes;
+        }
+        Ok(())
+    }
+
+    fn judge_request_id(&mut self, retry: &Retry, bucket: Option<Bucket>) -> Result<Verdict, Interruption> {
         let ReadView { descriptor, state, clocks, .. } = self.view;
-        let bucket = match operation {
-            OperationKind::Clear(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
-            _ => operation.first_key().and_then(|key| descriptor.bucket_of(key)),
-        };
         let bucket =
             bucket.filter(|bucket| descriptor.buckets.contains(*bucket)).ok_or(Interruption::NotOwned)?;
         self.retry_record = RetryRecord::RequestId(bucket);
@@ -289,13 +385,16 @@ impl EntryBuilder<'_> {
     }
 
     /// The response to an operation without effects, if the table has no space for its request id.
-    fn no_space_for_request_id(&self) -> Option<OperationResult> {
+    fn no_space_for_request_id(&self) -> Option<PartitionResponse> {
         self.writer.no_space_for_request_id(self.writer.growth_bytes.get()).cloned().map(Into::into)
     }
 
-    fn remember(&mut self, retry: Option<&Retry>, response: &OperationResult) {
+    fn remember(&mut self, retry: Option<&Retry>, response: &PartitionResponse) {
         if let Some(retry) = retry {
-            self.log_response(retry, stored_response(retry, response, usize::MAX));
+            self.log_response(
+                retry,
+                stored_response(retry, response, usize::MAX, self.writer.no_space.is_none()),
+            );
         }
     }
 
@@ -321,19 +420,25 @@ impl EntryBuilder<'_> {
 }
 
 /// Any other operation can run again, and needs no retry record. So a user who may only read stores none.
-fn may_change_data(operation: &OperationKind) -> bool {
+fn may_change_data(request: &PartitionRequest) -> bool {
+    match request.execute().and_then(|execute| execute.environment.as_ref()) {
+        Some(caller) => caller.user.is_empty() || !caller.writable.is_empty(),
+        None => request.operation().is_none_or(operation_may_change_data),
+    }
+}
+
+fn retry_in_batch(request: &PartitionRequest, position: usize, operation: &OperationKind) -> Option<Retry> {
+    request.retry_at(position).filter(|_| operation_may_change_data(operation))
+}
+
+fn operation_may_change_data(operation: &OperationKind) -> bool {
     match operation {
         OperationKind::Get(_) | OperationKind::Exists(_) => false,
-        OperationKind::Batch(_) | OperationKind::Txn(_) => operation.inner().any(may_change_data),
-        OperationKind::Execute(request) => request
-            .environment
-            .as_ref()
-            .is_none_or(|caller| caller.user.is_empty() || !caller.writable.is_empty()),
+        OperationKind::Batch(_) | OperationKind::Txn(_) => operation.inner().any(operation_may_change_data),
         OperationKind::Put(_)
         | OperationKind::Delete(_)
         | OperationKind::Modify(_)
-        | OperationKind::Copy(_)
-        | OperationKind::Clear(_) => true,
+        | OperationKind::Copy(_) => true,
     }
 }
 

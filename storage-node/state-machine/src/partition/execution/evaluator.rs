@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::PartitionId;
 use prost::Message;
-use proto::v1::effects::Base;
-use proto::v1::{ClearBuckets, Effects, Result as OperationResult, TableSettings};
+use proto::internal::effects::Base;
+use proto::internal::{ClearBuckets, Effects, PartitionResponse, PartitionSettings};
 
 use super::draft::{Draft, EffectSize};
 use super::entry::{EntryBuilder, RequestProgress, RetryRecord};
@@ -51,7 +51,7 @@ pub struct Evaluator {
 #[derive(Debug, Default)]
 struct DecodedSettings {
     encoded: Option<Bytes>,
-    settings: Option<TableSettings>,
+    settings: Option<PartitionSettings>,
 }
 
 /// The state on which a chain begins.
@@ -80,7 +80,7 @@ pub struct EvaluatedEntry {
     pub effects: Effects,
     /// The responses of the first requests, which hold once the effects are applied. The other requests did not
     /// fit into the entry.
-    pub responses: Vec<Result<OperationResult, Interruption>>,
+    pub responses: Vec<Result<PartitionResponse, Interruption>>,
     pub response_bytes: usize,
     /// What the leader has spent.
     pub cost: Cost,
@@ -104,7 +104,7 @@ struct Chain {
 /// The parts of the next entry that the draft does not have.
 #[derive(Debug, Default)]
 struct OpenEntry {
-    responses: Vec<Result<OperationResult, Interruption>>,
+    responses: Vec<Result<PartitionResponse, Interruption>>,
     response_bytes: usize,
     cost: Cost,
     clear: Option<ClearBuckets>,
@@ -201,14 +201,15 @@ impl Evaluator {
         let descriptor = descriptor.transpose().map_err(damaged)?.unwrap_or(pinned.descriptor);
         let encoded = record(GroupRecord::Settings)?;
         if self.settings.encoded != encoded {
-            let settings = encoded.clone().map(TableSettings::decode).transpose();
+            let settings = encoded.clone().map(PartitionSettings::decode).transpose();
             let settings = settings.map_err(|why| damaged(why.to_string()))?;
             self.settings = DecodedSettings { encoded, settings };
         }
         let settings = &self.settings.settings;
-        let constraint = ValueConstraint::of(descriptor.table, settings.as_ref(), &self.schemas);
-        let indexes = Indexes::load(group, settings.as_ref(), &*state)?;
-        self.retry_shares.configure(settings.as_ref(), &descriptor);
+        let of_table = settings.as_ref().map(PartitionSettings::table);
+        let constraint = ValueConstraint::of(descriptor.table, of_table, &self.schemas);
+        let indexes = Indexes::load(group, of_table, &*state)?;
+        self.retry_shares.configure(of_table, &descriptor);
         progress.counter = progress.counter.max(descriptor.version_floor);
         Ok(Chain {
             state,

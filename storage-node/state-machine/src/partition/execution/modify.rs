@@ -7,13 +7,13 @@ use proto::failure;
 use proto::v1::modify_request::Change;
 use proto::v1::renew::Only;
 use proto::v1::{
-    ContentKind, CopyRequest, CopyResponse, Lifetime, ModifyRequest, ModifyResponse, Reason, Renew, Replace,
-    lifetime::Lasts,
+    ContentKind, CopyRequest, CopyResponse, Failure, Lifetime, ModifyRequest, ModifyResponse, Reason, Renew,
+    Replace, lifetime::Lasts,
 };
 
 use super::draft::JSON_WORK_PER_BYTE;
 use super::meter::{Cost, MeteredResult, Stop};
-use super::native::{NativeUnit, holds, version_of};
+use super::native::{NativeUnit, check, require, version_of};
 use crate::item::StoredItem;
 use crate::partition::operations::unsuitable;
 use crate::partition::patching::Patch;
@@ -24,58 +24,48 @@ const PATCHED_BYTES_PER_WORK: usize = 4;
 impl NativeUnit<'_> {
     /// Changes an item depending on its current value.
     pub fn modify(&mut self, modify: &ModifyRequest) -> MeteredResult<ModifyResponse> {
-        let unknown = || failure::invalid("this node does not know this kind of change");
-        let change = modify.change.as_ref().ok_or_else(unknown)?;
+        let change = modify.change.as_ref().ok_or_else(|| failure::invalid("a modify needs a change"))?;
         let current = self.store.item(&modify.key)?;
-        let uses_value = modify.return_before
-            || !matches!(change, Change::Replace(_) | Change::Take(_) | Change::Renew(_));
+        let uses_value = modify.returns_before() || !matches!(change, Change::Replace(_) | Change::Renew(_));
         if uses_value && current.as_ref().is_some_and(|item| item.content.is_collection()) {
             return Err(unsuitable(Reason::WrongType).into());
         }
-        let before = current.as_ref().filter(|_| modify.return_before);
-        self.count_read(before.map_or(0, |item| item.value.len()))?;
-        let before = before.map(|item| item.clone().into_item(modify.key.clone(), self.store.now_ms()));
-        let response = match self.require(holds(modify.condition.as_ref(), current.as_ref())) {
-            true => self.change(modify, change, current)?,
-            false => unchanged(current.as_ref()),
-        };
-        Ok(ModifyResponse { before, ..response })
+        check(modify.condition, current.as_ref())?;
+        let before = current.clone().filter(|_| modify.returns_before());
+        if let Some(item) = &before {
+            self.count_read(&modify.key, item.value.len())?;
+        }
+        let before = before.map(|item| item.into_item(modify.key.clone(), self.store.now_ms()));
+        Ok(ModifyResponse { before, ..self.change(&modify.key, change, current)? })
     }
 
     /// Copies or renames an item within the partition.
     pub fn copy(&mut self, copy: &CopyRequest) -> MeteredResult<CopyResponse> {
-        let Some(item) = self.store.item(&copy.from)? else {
-            self.require(false);
-            return Ok(CopyResponse { source_absent: true, ..CopyResponse::default() });
-        };
+        let missing = || Failure::new(Reason::NoSuchKey, "the source of the copy does not exist");
+        let item = self.store.item(&copy.source)?.ok_or_else(missing)?;
         if item.content.is_collection() {
             return Err(unsuitable(Reason::WrongType).into());
         }
-        if copy.from == copy.to {
-            return Ok(CopyResponse {
-                applied: self.require(copy.replace),
-                source_absent: false,
-                version: item.version,
-            });
+        if !copy.replace {
+            let destination = self.store.item(&copy.destination)?;
+            require(destination.is_none(), destination.as_ref())?;
         }
-        let is_free = copy.replace || self.store.item(&copy.to)?.is_none();
-        if !self.require(is_free) {
-            return Ok(CopyResponse::default());
+        if copy.source == copy.destination {
+            return Ok(CopyResponse { version: item.version });
         }
         if copy.remove_source {
-            self.store.delete(&copy.from)?;
+            self.store.delete(&copy.source)?;
         }
-        Ok(CopyResponse { applied: true, source_absent: false, version: self.store.copy(&copy.to, item)? })
+        Ok(CopyResponse { version: self.store.copy(&copy.destination, item)? })
     }
 
     fn change(
         &mut self,
-        modify: &ModifyRequest,
+        key: &Bytes,
         change: &Change,
         current: Option<StoredItem>,
     ) -> MeteredResult<ModifyResponse> {
-        let key = &modify.key;
-        let max_bytes = usize::try_from(modify.max_bytes).unwrap_or(usize::MAX);
+        let max_bytes = usize::try_from(self.environment.max_value_bytes).unwrap_or(usize::MAX);
         let old = current.as_ref().map(|item| &item.value[..]);
         let mut content = current.as_ref().map_or(ContentKind::Bytes, |item| item.content);
         let mut number = 0;
@@ -107,7 +97,7 @@ impl NativeUnit<'_> {
         };
         // An existing item keeps its deadline.
         let expires_at_ms =
-            current.map_or(self.deadline_after(modify.default_ttl_ms), |item| item.expires_at_ms);
+            current.map_or(self.deadline_after(self.environment.default_ttl_ms), |item| item.expires_at_ms);
         let response = self.write(key, StoredItem { version: 0, expires_at_ms, content, value })?;
         Ok(ModifyResponse { number, decimal, ..response })
     }
@@ -129,9 +119,6 @@ impl NativeUnit<'_> {
         replace: &Replace,
         current: Option<&StoredItem>,
     ) -> MeteredResult<ModifyResponse> {
-        if !self.require(holds(replace.condition.as_ref(), current)) {
-            return Ok(unchanged(current));
-        }
         let expires_at_ms = self.deadline(replace.lifetime, current.map_or(0, |item| item.expires_at_ms));
         let value = replace.value.clone();
         self.write(key, StoredItem { version: 0, expires_at_ms, content: replace.content(), value })
@@ -141,7 +128,7 @@ impl NativeUnit<'_> {
         if exists {
             self.store.delete(key)?;
         }
-        Ok(ModifyResponse { applied: exists, ..ModifyResponse::default() })
+        Ok(ModifyResponse::default())
     }
 
     fn renew(
@@ -150,33 +137,29 @@ impl NativeUnit<'_> {
         renew: &Renew,
         current: Option<StoredItem>,
     ) -> MeteredResult<ModifyResponse> {
-        self.require(current.is_some());
-        let Some(item) = current else { return Ok(ModifyResponse::default()) };
+        let item = current.ok_or_else(|| failure::condition_not_met(0))?;
         let expires_at_ms = self.deadline(renew.lifetime, item.expires_at_ms);
         let conditions: &[_] = match renew.only() {
-            Only::Always => &[],
+            Only::Unspecified => &[],
             Only::IfNoTtl => &[DeadlineCondition::HasNone],
             Only::IfTtl => &[DeadlineCondition::HasOne],
             Only::IfLater => &[DeadlineCondition::Later],
             Only::IfEarlier => &[DeadlineCondition::Earlier],
             Only::IfTtlAndEarlier => &[DeadlineCondition::HasOne, DeadlineCondition::Earlier],
         };
-        if !self
-            .require(conditions.iter().all(|condition| condition.holds(item.expires_at_ms, expires_at_ms)))
-        {
-            return Ok(unchanged(Some(&item)));
-        }
+        let holds = conditions.iter().all(|condition| condition.holds(item.expires_at_ms, expires_at_ms));
+        require(holds, Some(&item))?;
         if renew.keep_version {
             let renewed = self.store.set_deadline(key, item, expires_at_ms)?;
-            return Ok(ModifyResponse { applied: true, ..unchanged(Some(&renewed)) });
+            return Ok(unchanged(Some(&renewed)));
         }
         self.write(key, StoredItem { expires_at_ms, ..item })
     }
 
     fn write(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<ModifyResponse> {
-        let size = item.value.len() as u64;
+        let size = item.size();
         let version = self.store.put(key, item)?;
-        Ok(ModifyResponse { applied: true, version, size, ..ModifyResponse::default() })
+        Ok(ModifyResponse { version, size, ..ModifyResponse::default() })
     }
 
     /// The deadline of an item with this lifetime; 0: it never expires.
@@ -186,7 +169,8 @@ impl NativeUnit<'_> {
             // Time 0 is in the past too, but a deadline of 0 would mean that the item never expires.
             Some(Lasts::ExpiresAtMs(until_ms)) => until_ms.max(1),
             Some(Lasts::Unchanged(_)) => before_ms,
-            Some(Lasts::NoExpiry(_)) | None => 0,
+            Some(Lasts::NoExpiry(_)) => 0,
+            None => self.deadline_after(self.environment.default_ttl_ms),
         }
     }
 }
@@ -205,9 +189,8 @@ impl From<ValueError> for Stop {
 
 fn unchanged(current: Option<&StoredItem>) -> ModifyResponse {
     ModifyResponse {
-        applied: false,
         version: version_of(current),
-        size: current.map_or(0, |item| item.value.len() as u64),
+        size: current.map_or(0, StoredItem::size),
         ..ModifyResponse::default()
     }
 }

@@ -1,5 +1,6 @@
 //! Evaluates native operations: those of gRPC, REST and the text protocol.
 
+use proto::internal::OperationEnvironment;
 use proto::v1::{
     Condition, DeleteRequest, DeleteResponse, ExistsResponse, GetRequest, GetResponse, PutRequest,
     PutResponse, condition::Is,
@@ -11,15 +12,16 @@ use super::meter::{Cost, MeteredResult};
 use super::store::PartitionStore;
 use crate::item::StoredItem;
 use crate::json::projection::MAX_OVERLAPPING_PATHS;
-use crate::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
+use crate::partition::operations::{
+    MAX_OPERATION_READ_BYTES, check_read_limit, check_read_share, counted_bytes,
+};
 use crate::partition::parts;
 
 /// One operation, atomic batch or transaction.
 pub(super) struct NativeUnit<'a> {
     pub store: PartitionStore<'a>,
-    /// Whether the condition of an operation did not hold.
-    pub has_unmet_condition: bool,
-    /// The bytes of values that the request has read for its response.
+    pub environment: OperationEnvironment,
+    /// The bytes of keys and values that the request has read for its response.
     pub read_bytes: usize,
 }
 
@@ -49,29 +51,24 @@ impl NativeUnit<'_> {
             }
             OperationKind::Modify(modify) => self.modify(modify)?.into(),
             OperationKind::Copy(copy) => self.copy(copy)?.into(),
-            OperationKind::Batch(_)
-            | OperationKind::Txn(_)
-            | OperationKind::Clear(_)
-            | OperationKind::Execute(_) => {
+            OperationKind::Batch(_) | OperationKind::Txn(_) => {
                 return Err(failure::invalid("a batch or transaction cannot contain another one").into());
             }
         })
     }
 
-    /// Counts a value for the response.
-    pub fn count_read(&mut self, bytes: usize) -> MeteredResult<()> {
+    /// Counts an item for the response. The first one may exceed the limit of the request, unless partitions share it.
+    pub fn count_read(&mut self, key: &[u8], value_bytes: usize) -> MeteredResult<()> {
+        let OperationEnvironment { max_read_bytes, read_limit_shares, .. } = self.environment;
+        let bytes = counted_bytes(key, value_bytes, max_read_bytes);
         let total = self.read_bytes.saturating_add(bytes);
-        if total > MAX_OPERATION_READ_BYTES {
-            return Err(read_limit_failure(total as u64).into());
+        if read_limit_shares > 1 {
+            check_read_share(total, max_read_bytes, read_limit_shares)?;
+        } else {
+            check_read_limit(self.read_bytes, total, max_read_bytes)?;
         }
         self.read_bytes = total;
-        self.store.add_reply(bytes)
-    }
-
-    /// Records whether a condition of the current operation holds, and returns that.
-    pub fn require(&mut self, holds: bool) -> bool {
-        self.has_unmet_condition |= !holds;
-        holds
+        self.store.add_reply(key.len() + value_bytes)
     }
 
     /// The deadline of an item with this TTL. 0 stands for none in both.
@@ -83,10 +80,10 @@ impl NativeUnit<'_> {
         let Some(item) = self.store.item(&get.key)? else { return Ok(GetResponse { item: None }) };
         let now_ms = self.store.now_ms();
         if get.without_value {
+            self.count_read(&get.key, 0)?;
             return Ok(GetResponse { item: Some(item.into_item_without_value(get.key.clone(), now_ms)) });
         }
         let bytes = item.value.len();
-        self.count_read(bytes)?;
         if let Some(projection) = parts::projection_of(&get.paths)? {
             self.store.meter.charge((JSON_WORK_PER_BYTE + projection.steps()).saturating_mul(bytes))?;
             let memory_bytes = get.paths.len().min(MAX_OVERLAPPING_PATHS) * bytes;
@@ -94,43 +91,48 @@ impl NativeUnit<'_> {
         }
         let item = self.store.touch(&get.key, item, get.touch_ms)?;
         let shown = parts::show(item, get, now_ms, MAX_OPERATION_READ_BYTES)?;
-        // Paths can select a part several times.
-        self.count_read(shown.value.len().saturating_sub(bytes))?;
+        self.count_read(&get.key, shown.value.len())?;
+        // The whole value is in memory meanwhile.
+        self.store.add_reply(bytes.saturating_sub(shown.value.len()))?;
         Ok(GetResponse { item: Some(shown) })
     }
 
     fn put(&mut self, put: &PutRequest) -> MeteredResult<PutResponse> {
         if put.condition.is_some() {
-            let current = self.store.item(&put.key)?;
-            if !self.require(holds(put.condition.as_ref(), current.as_ref())) {
-                return Ok(PutResponse { applied: false, version: version_of(current.as_ref()) });
-            }
+            check(put.condition, self.store.item(&put.key)?.as_ref())?;
         }
-        let expires_at_ms = match put.expires_at_ms {
-            0 => self.deadline_after(put.ttl_ms),
-            given => given,
+        let expires_at_ms = match (put.expires_at_ms, put.ttl_ms) {
+            (0, 0) => self.deadline_after(self.environment.default_ttl_ms),
+            (0, ttl_ms) => self.deadline_after(ttl_ms),
+            (given, _) => given,
         };
         let item = StoredItem { version: 0, expires_at_ms, content: put.content(), value: put.value.clone() };
-        Ok(PutResponse { applied: true, version: self.store.put(&put.key, item)? })
+        Ok(PutResponse { version: self.store.put(&put.key, item)? })
     }
 
     fn delete(&mut self, delete: &DeleteRequest) -> MeteredResult<DeleteResponse> {
         let current = self.store.item(&delete.key)?;
-        if !self.require(holds(delete.condition.as_ref(), current.as_ref())) || current.is_none() {
-            return Ok(DeleteResponse { deleted: false, version: version_of(current.as_ref()) });
+        check(delete.condition, current.as_ref())?;
+        if current.is_some() {
+            self.store.delete(&delete.key)?;
         }
-        self.store.delete(&delete.key)?;
-        Ok(DeleteResponse { deleted: true, version: 0 })
+        Ok(DeleteResponse { deleted: current.is_some() })
     }
 }
 
-pub(super) fn holds(condition: Option<&Condition>, current: Option<&StoredItem>) -> bool {
-    match condition.and_then(|condition| condition.is) {
-        Some(Is::Absent(_)) => current.is_none(),
-        Some(Is::Exists(_)) => current.is_some(),
-        Some(Is::Version(version)) => current.is_some_and(|item| item.version == version),
+/// Fails unless the condition of a write holds.
+pub(super) fn check(condition: Option<Condition>, current: Option<&StoredItem>) -> MeteredResult<()> {
+    let holds = match condition.and_then(|condition| condition.is) {
+        Some(Is::Exists(exists)) => current.is_some() == exists,
+        Some(Is::Version(version)) => version_of(current) == version,
         None => true,
-    }
+    };
+    require(holds, current)
+}
+
+/// Fails like a condition on this item.
+pub(super) fn require(holds: bool, current: Option<&StoredItem>) -> MeteredResult<()> {
+    if holds { Ok(()) } else { Err(failure::condition_not_met(version_of(current)).into()) }
 }
 
 pub(super) fn version_of(current: Option<&StoredItem>) -> u64 {

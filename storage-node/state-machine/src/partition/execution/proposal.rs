@@ -1,12 +1,15 @@
 //! What a leader is asked to append to its log.
 
 use bytes::Bytes;
-use proto::v1::{DiskLevel, Failure, command::Command};
-use proto::{OperationKind, failure};
+use prost::Message as _;
+use proto::internal::{DiskLevel, OperationEnvironment, PartitionRequest, command::Command};
+use proto::v1::Failure;
+use proto::{MAX_READ_BYTES, failure};
 
 use super::redis::has_script;
 
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are writes")]
 pub enum Proposal {
     /// The leader evaluates it, and logs its effects.
     Write(WriteRequest),
@@ -18,7 +21,7 @@ pub enum Proposal {
 #[expect(clippy::large_enum_variant, reason = "nearly all are operations")]
 pub enum WriteRequest {
     Operation {
-        operation: OperationKind,
+        request: PartitionRequest,
         /// The id of the user, whose shares the write uses. It grants no right.
         user: u64,
         no_space: Option<Box<NoSpace>>,
@@ -52,9 +55,15 @@ impl Proposal {
     /// Only advances the partition's clock.
     pub const TICK: Self = Self::Write(WriteRequest::Expire(Vec::new()));
 
-    /// An operation on a table that has space.
-    pub fn operation(operation: impl Into<OperationKind>) -> Self {
-        Self::Write(WriteRequest::Operation { operation: operation.into(), user: 0, no_space: None })
+    /// A request for a table that has space. Without an environment, it has the highest limits.
+    pub fn operation(request: impl Into<PartitionRequest>) -> Self {
+        let mut request = request.into();
+        request.environment.get_or_insert(OperationEnvironment {
+            max_value_bytes: MAX_READ_BYTES,
+            max_read_bytes: MAX_READ_BYTES,
+            ..OperationEnvironment::default()
+        });
+        Self::Write(WriteRequest::Operation { request, user: 0, no_space: None })
     }
 
     pub fn write(&self) -> Option<&WriteRequest> {
@@ -68,7 +77,7 @@ impl Proposal {
     /// Its approximate size.
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Write(WriteRequest::Operation { operation, .. }) => operation.encoded_len(),
+            Self::Write(WriteRequest::Operation { request, .. }) => request.encoded_len(),
             Self::Write(WriteRequest::Expire(keys)) => keys.iter().map(Bytes::len).sum(),
             Self::Command(command) => command.encoded_len(),
         }
@@ -82,7 +91,7 @@ impl WriteRequest {
     }
 
     pub fn has_script(&self) -> bool {
-        matches!(self, Self::Operation { operation: OperationKind::Execute(request), .. } if has_script(request))
+        matches!(self, Self::Operation { request, .. } if request.execute().is_some_and(has_script))
     }
 }
 

@@ -10,7 +10,7 @@ use commands::reply::Version;
 use commands::spec::{Access, Keys, Merge, unknown_command};
 use commands::{Command, Context, Environment, Error, Reply, Store};
 use placement::Slot;
-use proto::v1::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse, WatchedKey};
+use proto::internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse, WatchedKey};
 
 use super::meter::{MAX_SMALL_MEMORY_BYTES, MAX_WRITTEN_BYTES, Tier};
 use super::redis_store::RedisStore;

@@ -5,11 +5,11 @@ use commands::{Error, Item, Kind, Reply, Result, Store, has_prefix};
 use placement::empty_key::{STORED_EMPTY_KEY, redis_key};
 use placement::{Slot, TableName};
 use proto::failure;
-use proto::v1::error_detail::Detail;
-use proto::v1::{
-    ChannelMessage, ContentKind, ExecuteResponse, Failure, KeyAccess, Limit, MessagePosition, PubSubChannel,
-    SubscriptionKind, WatchedKey,
+use proto::internal::{
+    ChannelMessage, ExecuteResponse, KeyAccess, MessagePosition, PubSubChannel, SubscriptionKind, WatchedKey,
 };
+use proto::v1::error_detail::Detail;
+use proto::v1::{ContentKind, Failure, Limit};
 
 use super::meter::{MAX_WRITTEN_BYTES, MeteredResult, Stop, Tier, check_limit};
 use super::redis::Unit;

@@ -48,7 +48,7 @@ impl Default for RetryShares {
             empty_at_ms: BTreeMap::new(),
         };
         Self {
-            request_ids: buckets(REQUEST_ID_TTL_MS, "idempotency keys"),
+            request_ids: buckets(REQUEST_ID_TTL_MS, "request ids or idempotency keys"),
             sessions: buckets(SESSION_INTERVAL_MS, "clients"),
         }
     }

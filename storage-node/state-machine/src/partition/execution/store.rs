@@ -10,7 +10,8 @@ use bytes::Bytes;
 use commands::COPIED_BYTES_PER_WORK;
 use placement::Slot;
 use placement::prefix::after_prefix;
-use proto::v1::{ChannelMessage, Failure, Limit, MessagePosition, WatchedKey};
+use proto::internal::{ChannelMessage, MessagePosition, WatchedKey};
+use proto::v1::{Failure, Limit};
 
 use super::draft::{Draft, EffectSize, ItemChange, LOOKUP_BYTES};
 use super::meter::{

@@ -1,18 +1,18 @@
 use bytes::Bytes;
 use placement::PartitionId;
-use proto::v1::command::Command as LogCommand;
-use proto::v1::{
-    ClearRequest, CommandLine, Configure, DeleteRequest, EnableHistory, ExecuteEnvironment, ExecuteRequest,
-    ExecuteResponse, Failure, IndexSettings, PutRequest, Result as OperationResult, Retry, TableSettings,
-    TrimHistory,
+use proto::internal::command::Command as LogCommand;
+use proto::internal::{
+    ClearRequest, CommandLine, Configure, EnableHistory, ExecuteEnvironment, ExecuteRequest, ExecuteResponse,
+    PartitionRequest, PartitionResponse, PartitionSettings, Retry, TrimHistory,
 };
-use proto::{OperationKind, ResultKind};
+use proto::v1::{DeleteRequest, Failure, IndexSettings, PutRequest, TableSettings};
+use proto::{ResultKind, TypedOperation};
 
 use super::*;
 use crate::change::{ChangeKind, ChangeRef};
 use crate::keys;
 use crate::partition::CommandResult;
-use crate::partition::state::tests::{Fixture, fixture};
+use crate::partition::state::tests::{ENVIRONMENT, Fixture, fixture, with_environment, with_retry};
 use crate::watch::interest::Interest;
 use crate::watch::reader;
 use crate::watch::resume_token::RangePosition;
@@ -57,14 +57,13 @@ fn request(lines: &str) -> ExecuteRequest {
     }
 }
 
-fn numbered(lines: &str, attempt: u32) -> ExecuteRequest {
+fn numbered(request: impl Into<PartitionRequest>, attempt: u32) -> PartitionRequest {
     let retry = Retry { client: vec![7; 16].into(), sequence: 1, attempt, of_node: true, ..Retry::default() };
-    ExecuteRequest { retry: Some(retry), ..request(lines) }
+    with_retry(request, retry)
 }
 
-fn response(result: OperationResult) -> ExecuteResponse {
-    let Some(ResultKind::Execute(response)) = result.result else { panic!("{result:?}") };
-    response
+fn response(response: PartitionResponse) -> ExecuteResponse {
+    ExecuteRequest::response(response).unwrap()
 }
 
 fn text(response: &ExecuteResponse) -> String {
@@ -77,9 +76,12 @@ impl Leader {
         self.evaluate_operations(requests.iter().cloned().map(Into::into))
     }
 
-    fn evaluate_operations(&mut self, operations: impl IntoIterator<Item = OperationKind>) -> EvaluatedEntry {
+    fn evaluate_operations(
+        &mut self,
+        operations: impl IntoIterator<Item = PartitionRequest>,
+    ) -> EvaluatedEntry {
         let write = |operation| WriteRequest::Operation {
-            operation,
+            request: with_environment(operation, ENVIRONMENT),
             user: self.user,
             no_space: self.no_space.clone(),
         };
@@ -99,9 +101,9 @@ impl Leader {
             .remove(0)
     }
 
-    fn execute(&mut self, request: ExecuteRequest) -> ExecuteResponse {
+    fn execute(&mut self, request: impl Into<PartitionRequest>) -> ExecuteResponse {
         self.evaluator.reset();
-        let mut evaluated = self.evaluate(&[request]);
+        let mut evaluated = self.evaluate_operations([request.into()]);
         assert!(matches!(self.apply(&evaluated), CommandResult::EffectsApplied(_)));
         self.evaluator.reset();
         response(evaluated.responses.remove(0).unwrap())
@@ -111,9 +113,10 @@ impl Leader {
         text(&self.execute(request(lines)))
     }
 
-    fn configure(&mut self, settings: TableSettings) {
-        let settings = Some(TableSettings { version: 1, ..settings });
-        self.replica.entry(1, vec![LogCommand::Configure(Configure { settings }).into()]);
+    fn configure(&mut self, settings: impl Into<PartitionSettings>) {
+        let mut settings = settings.into();
+        settings.table.get_or_insert_default().version = 1;
+        self.replica.entry(1, vec![LogCommand::Configure(Configure { settings: Some(settings) }).into()]);
     }
 
     fn stored_tree_nodes(&self) -> usize {
@@ -169,18 +172,18 @@ fn effects_change_nothing_if_another_entry_came_between() {
 fn a_retried_pop_gets_its_element_and_takes_no_other() {
     let mut it = leader();
     it.run(&format!("RPUSH l {} second third", "x".repeat(5_000)));
-    let first = it.execute(numbered("LPOP l", 0));
+    let first = it.execute(numbered(request("LPOP l"), 0));
     it.replica.reload();
-    assert_eq!(it.execute(numbered("LPOP l", 1)), first);
+    assert_eq!(it.execute(numbered(request("LPOP l"), 1)), first);
     assert_eq!(it.run("LLEN l"), ":2");
 }
 
 #[test]
 fn a_late_first_attempt_does_not_run_after_its_retry_found_nothing() {
     let mut it = leader();
-    assert_eq!(text(&it.execute(numbered("LPOP l", 1))), "$-1");
+    assert_eq!(text(&it.execute(numbered(request("LPOP l"), 1))), "$-1");
     it.run("RPUSH l a");
-    assert_eq!(text(&it.execute(numbered("LPOP l", 0))), "$-1");
+    assert_eq!(text(&it.execute(numbered(request("LPOP l"), 0))), "$-1");
     assert_eq!(it.run("LLEN l"), ":1");
 }
 
@@ -192,7 +195,7 @@ fn no_way_of_replacing_a_collection_leaves_tree_nodes() {
         |it| drop(it.run("LTRIM l 0 0")),
         |it| drop(it.replica.run(1, PutRequest { key: "l".into(), ..PutRequest::default() })),
         |it| drop(it.replica.run(1, DeleteRequest { key: "l".into(), ..DeleteRequest::default() })),
-        |it| drop(it.replica.run(1, ClearRequest { last_bucket: 3, ..ClearRequest::default() })),
+        |it| assert!(it.replica.call(1, ClearRequest { last_bucket: 3, ..ClearRequest::default() }).is_ok()),
         |it| assert_eq!(it.replica.expire(9_000), 1),
     ];
     for (way, elements) in ways.iter().flat_map(|way| [(way, 20), (way, 1_500)]) {
@@ -268,7 +271,7 @@ fn watchers_see_each_value_of_a_string_and_the_last_change_of_a_collection() {
 #[test]
 fn a_table_without_history_keeps_committed_messages_until_they_are_trimmed() {
     let mut it = leader();
-    it.configure(TableSettings { unwatched: true, ..TableSettings::default() });
+    it.configure(PartitionSettings { unwatched: true, ..PartitionSettings::default() });
     let lines = ["SET a 1; PUBLISH c first", "PUBLISH c aborted; COPY a a DB 7", "PUBLISH c second; SET b 1"];
     let entry = it.evaluate(&lines.map(|lines| ExecuteRequest { atomic: true, ..request(lines) }));
     it.apply(&entry);

@@ -6,46 +6,43 @@
 //! ```
 
 use proto::v1::{
-    BatchRequest, BatchResponse, Compare, CopyResponse, GetResponse, ModifyResponse,
-    Result as OperationResult, TxnRequest, TxnResponse, compare::That,
+    BatchRequest, BatchResponse, Compare, Failure, Reason, TxnRequest, TxnResponse, compare::That,
 };
-use proto::{OperationKind, ResultKind, failure};
+use proto::{OperationKind, failure};
 
 use super::draft::JSON_WORK_PER_BYTE;
 use super::meter::{MeteredResult, Stop};
-use super::native::NativeUnit;
+use super::native::{NativeUnit, version_of};
 use crate::json::filter::Filter;
 
 /// A filter also compares what it parses, digit by digit.
 const FILTER_WORK_PER_BYTE: usize = 16;
 
 impl NativeUnit<'_> {
-    /// Evaluates an atomic batch. If it is rolled back, the last result says why.
+    /// Evaluates an atomic batch. If it is rolled back, the last result is a failure. REST shows the reads before it.
     pub fn atomic_batch(&mut self, batch: &BatchRequest) -> MeteredResult<BatchResponse> {
         let mut results = Vec::with_capacity(batch.operations.len());
         for operation in batch.operations.iter().filter_map(|operation| operation.operation.as_ref()) {
-            let result = match self.single(operation) {
-                Err(Stop::Rejected(failure)) => failure.into(),
-                result => result?,
-            };
-            let has_failed = self.has_unmet_condition || matches!(result, ResultKind::Failure(_));
-            results.push(result.into());
-            if has_failed {
-                self.store.roll_back();
-                for result in &mut results {
-                    mark_rolled_back(result, self.store.view.revision);
+            match self.single(operation) {
+                Err(Stop::Rejected(failure)) => {
+                    self.store.roll_back();
+                    results.push(after_rollback(failure, self.store.view.revision).into());
+                    break;
                 }
-                return Ok(BatchResponse { results, applied: false });
+                result => results.push(result?.into()),
             }
         }
-        Ok(BatchResponse { results, applied: true })
+        Ok(BatchResponse { results })
     }
 
     /// Evaluates the compares, and the list of operations that they select. A failure names its operation, such as
     /// `then[1]`, behind the `path` of this transaction.
     pub fn transaction(&mut self, txn: &TxnRequest, path: &str) -> MeteredResult<TxnResponse> {
+        let revision = self.store.view.revision;
         let named = |stop, list: &str, index: usize| match stop {
-            Stop::Rejected(cause) => cause.in_transaction(&format!("{path}{list}[{index}]")).into(),
+            Stop::Rejected(cause) => {
+                after_rollback(cause, revision).in_transaction(&format!("{path}{list}[{index}]")).into()
+            }
             Stop::Interrupted(_) => stop,
         };
         let mut succeeded = true;
@@ -63,11 +60,8 @@ impl NativeUnit<'_> {
                 Some(single) => self.single(single).map_err(|stop| named(stop, list, index))?.into(),
                 None => continue,
             });
-            if self.has_unmet_condition {
-                return Err(named(failure::condition_not_met().into(), list, index));
-            }
         }
-        Ok(TxnResponse { succeeded, results })
+        Ok(TxnResponse { succeeded: Some(succeeded), results })
     }
 
     fn compare(&mut self, compare: &Compare) -> MeteredResult<bool> {
@@ -75,10 +69,9 @@ impl NativeUnit<'_> {
         let current = current.as_ref();
         let value = current.filter(|item| item.collection().is_none()).map(|item| &item.value);
         Ok(match &compare.that {
-            Some(That::Absent(_)) => current.is_none(),
-            Some(That::Exists(_)) => current.is_some(),
-            Some(That::VersionEquals(version)) => current.is_some_and(|item| item.version == *version),
-            Some(That::VersionBelow(version)) => current.is_some_and(|item| item.version < *version),
+            Some(That::Exists(exists)) => current.is_some() == *exists,
+            Some(That::VersionEquals(version)) => version_of(current) == *version,
+            Some(That::VersionBelow(version)) => version_of(current) < *version,
             Some(That::ValueEquals(expected)) => value == Some(expected),
             Some(That::Matches(filter)) => {
                 self.store.meter.charge(JSON_WORK_PER_BYTE * filter.len())?;
@@ -92,20 +85,14 @@ impl NativeUnit<'_> {
     }
 }
 
-/// Corrects a result after a rollback: nothing was written, and later writes will get its versions.
-fn mark_rolled_back(result: &mut OperationResult, counter: u64) {
-    let committed = |version: u64| if version <= counter { version } else { 0 };
-    match &mut result.result {
-        Some(ResultKind::Get(GetResponse { item: Some(item) })) => item.version = committed(item.version),
-        Some(ResultKind::Put(put)) => (put.applied, put.version) = (false, committed(put.version)),
-        Some(ResultKind::Delete(delete)) => {
-            (delete.deleted, delete.version) = (false, committed(delete.version));
-        }
-        Some(ResultKind::Modify(modify)) => {
-            *modify = ModifyResponse { version: committed(modify.version), ..ModifyResponse::default() };
-        }
-        Some(ResultKind::Copy(copy)) => *copy = CopyResponse { applied: false, version: 0, ..*copy },
-        _ => {}
+/// A failure must not have a version that was rolled back, because a later write will get it.
+fn after_rollback(failure: Failure, revision: u64) -> Failure {
+    match failure.current_version() {
+        Some(version) if version > revision => Failure::new(
+            Reason::ConditionNotMet,
+            "the condition does not hold after an earlier operation has written the key",
+        ),
+        _ => failure,
     }
 }
 

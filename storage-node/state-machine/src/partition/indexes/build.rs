@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use placement::Bucket;
 use placement::slot::partition_key;
-use proto::v1::index_record::State;
-use proto::v1::{BuildIndex, IndexRecord};
+use proto::internal::index_record::State;
+use proto::internal::{BuildIndex, IndexRecord};
 
 use super::{Claim, Index, IndexViolation, Indexes, PartitionView, PendingChanges, entries};
 use crate::engine::StateResult;

@@ -1,8 +1,10 @@
 use proptest::prelude::*;
+use proto::internal::{
+    BuildIndex, ClearRequest, CommandBatch, Configure, IndexPageRequest, ScanPageRequest, command,
+};
 use proto::v1::query_request::Which;
 use proto::v1::{
-    BatchRequest, BuildIndex, ClearRequest, CommandBatch, Configure, CopyRequest, DeleteRequest,
-    IndexPageRequest, IndexSettings, IndexType, Operation, PutRequest, ScanPageRequest, TxnRequest, command,
+    BatchRequest, CopyRequest, DeleteRequest, IndexSettings, IndexType, Operation, PutRequest, TxnRequest,
 };
 use proto::{OperationKind, ResultKind};
 
@@ -29,7 +31,7 @@ fn unique(id: u32, path: &str) -> IndexSettings {
 
 fn configure(version: u64, indexes: Vec<IndexSettings>) -> Proposal {
     let settings = TableSettings { version, indexes, ..TableSettings::default() };
-    command::Command::Configure(Configure { settings: Some(settings) }).into()
+    command::Command::Configure(Configure { settings: Some(settings.into()) }).into()
 }
 
 fn build(index: u32, items: u32) -> Proposal {
@@ -65,7 +67,7 @@ fn violation_of(outcome: ResultKind) -> (Reason, Option<Bytes>) {
 
 fn definition(it: &Fixture, id: u32) -> Definition {
     let settings = it.partition().settings.clone().unwrap();
-    Definition::parse(settings.indexes.iter().find(|index| index.id == id).unwrap()).unwrap()
+    Definition::parse(settings.table().indexes.iter().find(|index| index.id == id).unwrap()).unwrap()
 }
 
 /// The keys that a query returns, in its order, read in pages of `limit` items.
@@ -168,8 +170,7 @@ fn a_unique_clash_names_the_other_key_and_changes_nothing() {
     let both = vec![put("{t}3", r#"{"m":"y"}"#), put("{t}2", r#"{"m":"x"}"#)];
     match it.run(5, atomic(both.clone())) {
         ResultKind::Batch(batch) => {
-            assert!(!batch.applied);
-            let last = batch.results.into_iter().next_back().and_then(|result| result.result).unwrap();
+            let last = batch.last_failure().unwrap().clone().into();
             assert_eq!(violation_of(last).1, Some("{t}1".into()));
         }
         other => panic!("{other:?}"),
@@ -180,11 +181,15 @@ fn a_unique_clash_names_the_other_key_and_changes_nothing() {
     assert!(it.value(b"{t}3").is_none() && ask(&it, 1, Some(&equals("y")), false, 9).is_empty());
     // A value can move to another key within a batch, and by a rename.
     let swap = atomic(vec![delete("{t}1"), put("{t}2", r#"{"m":"x"}"#)]);
-    assert!(matches!(it.run(7, swap), ResultKind::Batch(batch) if batch.applied));
-    let rename =
-        CopyRequest { from: "{t}2".into(), to: "{t}9".into(), remove_source: true, ..CopyRequest::default() };
-    assert!(matches!(it.run(8, rename), ResultKind::Copy(copy) if copy.applied));
-    let copy = CopyRequest { from: "{t}9".into(), to: "{t}2".into(), ..CopyRequest::default() };
+    assert!(matches!(it.run(7, swap), ResultKind::Batch(batch) if batch.last_failure().is_none()));
+    let rename = CopyRequest {
+        source: "{t}2".into(),
+        destination: "{t}9".into(),
+        remove_source: true,
+        ..CopyRequest::default()
+    };
+    assert!(matches!(it.run(8, rename), ResultKind::Copy(_)));
+    let copy = CopyRequest { source: "{t}9".into(), destination: "{t}2".into(), ..CopyRequest::default() };
     assert_eq!(violation_of(it.run(8, copy)).1, Some("{t}9".into()));
     assert_eq!(ask(&it, 1, Some(&equals("x")), false, 9), ["{s}1", "{t}9"]);
 }
@@ -372,10 +377,15 @@ impl Proposer {
                 vec![operation(atomic(vec![put(KEYS[*key], value), put(KEYS[*other], more)]))]
             }
             Step::Rename(from, to) => {
-                let from = KEYS[*from].into();
-                let to = KEYS[*to].into();
-                let copy =
-                    CopyRequest { from, to, remove_source: true, replace: true, ..CopyRequest::default() };
+                let source = KEYS[*from].into();
+                let destination = KEYS[*to].into();
+                let copy = CopyRequest {
+                    source,
+                    destination,
+                    remove_source: true,
+                    replace: true,
+                    ..CopyRequest::default()
+                };
                 vec![operation(copy)]
             }
             Step::Expire => vec![it.partition().expiry(u64::MAX, it.engine())],
@@ -416,7 +426,7 @@ fn assert_indexes_match_items(it: &Fixture) {
     let clocks = Clocks::at(it.partition().progress.clock_ms);
     let request = ScanPageRequest { limit: u64::MAX, max_bytes: u64::MAX, ..ScanPageRequest::default() };
     let items = scan_page(it.engine(), &descriptor, &request, clocks).unwrap().items;
-    let declared = it.partition().settings.clone().unwrap_or_default().indexes;
+    let declared = it.partition().settings.clone().unwrap_or_default().table().indexes.clone();
     let mut known: Vec<u32> = Vec::new();
     for settings in &declared {
         let definition = Definition::parse(settings).unwrap();
@@ -497,7 +507,7 @@ fn the_bytes_of_index_commands_are_pinned() {
     // Nodes must always be able to read existing logs.
     let bytes = CommandBatch {
         clock_ms: 0,
-        commands: vec![proto::v1::Command { command: build(3, 4).command().cloned() }],
+        commands: vec![proto::internal::Command { command: build(3, 4).command().cloned() }],
     };
     assert_eq!(&bytes.encode_to_vec()[..7], [18, 12, 58, 10, 8, 3, 16]);
 }

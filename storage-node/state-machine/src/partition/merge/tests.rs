@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::{BucketCount, TableId};
 use proto::ResultKind;
-use proto::v1::index_record::State;
+use proto::internal::index_record::State;
+use proto::internal::{BuildIndex, Configure, PartitionSettings, Retry, Split, TrimHistory, TrimSessions};
 use proto::v1::{
-    BuildIndex, Configure, HistorySettings, IndexSettings, PutRequest, Reason, ReplicaEntry, Retry, Split,
-    TableSettings, TrimHistory, TrimSessions, history_settings::Keep,
+    HistorySettings, IndexSettings, PutRequest, Reason, ReplicaEntry, TableSettings, history_settings::Keep,
 };
 
 use super::*;
@@ -20,7 +20,7 @@ use crate::partition::execution::Proposal;
 use crate::partition::indexes::read_record;
 use crate::partition::read::{ReadResult, read_key};
 use crate::partition::request_ids::REQUEST_ID_TTL_MS;
-use crate::partition::state::tests::operation;
+use crate::partition::state::tests::{operation, with_retry};
 use crate::watch::interest::Interest;
 use crate::watch::reader::{HistoryError, read};
 use crate::watch::resume_token::RangePosition;
@@ -56,17 +56,17 @@ fn names(upper: bool, count: usize) -> Vec<String> {
 
 fn put(key: &str, value: &str, sequence: u64) -> Proposal {
     let retry = Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() };
-    operation(PutRequest {
+    let put = PutRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
         value: Bytes::copy_from_slice(value.as_bytes()),
         ttl_ms: if sequence.is_multiple_of(4) { 500 } else { 0 },
-        retry: Some(retry),
         ..PutRequest::default()
-    })
+    };
+    operation(with_retry(put, retry))
 }
 
-fn configure(settings: TableSettings) -> Proposal {
-    command::Command::Configure(Configure { settings: Some(settings) }).into()
+fn configure(settings: impl Into<PartitionSettings>) -> Proposal {
+    command::Command::Configure(Configure { settings: Some(settings.into()) }).into()
 }
 
 fn with_history(version: u64) -> TableSettings {
@@ -131,7 +131,7 @@ impl ReplicaPair {
 
 fn of_operation(answer: CommandResult) -> ResultKind {
     match answer {
-        CommandResult::Operation(done) => done.result.unwrap(),
+        CommandResult::Operation(done) => done.result().unwrap().clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -391,13 +391,14 @@ fn a_merge_keeps_history_if_the_newer_settings_do() {
 
 #[test]
 fn a_watcher_of_one_partition_enables_history_for_the_merged_one() {
-    let unwatched = |version| TableSettings { unwatched: true, ..with_history(version) };
+    let unwatched = |version| PartitionSettings { unwatched: true, ..with_history(version).into() };
+    let watched = |version| PartitionSettings::from(with_history(version));
     for (of_lower, of_upper, is_on) in [
-        (with_history(1), unwatched(1), true),
-        (unwatched(1), with_history(1), true),
-        (unwatched(2), with_history(1), true),
-        (unwatched(1), with_history(2), true),
-        (with_history(1), unwatched(2), true),
+        (watched(1), unwatched(1), true),
+        (unwatched(1), watched(1), true),
+        (unwatched(2), watched(1), true),
+        (unwatched(1), watched(2), true),
+        (watched(1), unwatched(2), true),
         (unwatched(1), unwatched(2), false),
     ] {
         let mut it = ReplicaPair::new(MemoryState::new());
@@ -478,9 +479,10 @@ fn entries_in(engine: &MemoryState, bucket: u16) -> usize {
 #[test]
 fn request_ids_follow_their_keys_through_a_merge_and_a_split() {
     let key = names(true, 1).remove(0);
-    let retry = Some(Retry { client: vec![7; 16].into(), of_request_id: true, ..Retry::default() });
-    let write =
-        || operation(PutRequest { key: key.clone().into(), retry: retry.clone(), ..PutRequest::default() });
+    let retry = Retry { client: vec![7; 16].into(), of_request_id: true, ..Retry::default() };
+    let write = || {
+        operation(with_retry(PutRequest { key: key.clone().into(), ..PutRequest::default() }, retry.clone()))
+    };
     let mut it = ReplicaPair::new(MemoryState::new());
     let first = it.entry(UPPER, 1, write());
     it.entry(UPPER, 1, freeze());

@@ -1,17 +1,19 @@
+use proto::internal::{Configure, OperationEnvironment, ScanPageRequest, command};
+use proto::v1::lifetime::NoExpiry;
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
-    BatchRequest, Condition, Configure, ContentKind, CopyRequest, GetRequest, Lifetime, ModifyRequest,
-    ModifyResponse, Operation, PutRequest, Reason, Renew, Replace, Result as OperationResult,
-    ScanPageRequest, TableSettings, TxnRequest, ValueSettings, command, condition::Is, lifetime::Lasts,
+    BatchRequest, ContentKind, CopyRequest, GetRequest, Lifetime, ModifyRequest, ModifyResponse, Operation,
+    PutRequest, Reason, Renew, Replace, Result as OperationResult, TableSettings, TxnRequest, ValueSettings,
+    condition::Is, lifetime::Lasts,
 };
 use proto::{OperationKind, ResultKind};
 
 use super::*;
-use crate::partition::state::tests::{Fixture, fixture};
+use crate::partition::state::tests::{ENVIRONMENT, Fixture, fixture, unmet_version, with_environment};
 
 fn merge(key: &'static str, patch: &'static str) -> ModifyRequest {
     let change = Some(Change::MergePatch(patch.into()));
-    ModifyRequest { key: key.into(), change, max_bytes: 1_000, ..ModifyRequest::default() }
+    ModifyRequest { key: key.into(), change, ..ModifyRequest::default() }
 }
 
 fn patch(key: &'static str, patch: &'static str) -> ModifyRequest {
@@ -19,10 +21,7 @@ fn patch(key: &'static str, patch: &'static str) -> ModifyRequest {
 }
 
 fn done(it: &mut Fixture, request: ModifyRequest) -> ModifyResponse {
-    match it.run(1, request) {
-        ResultKind::Modify(response) => response,
-        other => panic!("{other:?}"),
-    }
+    it.call(1, request).unwrap()
 }
 
 fn why(outcome: ResultKind) -> (Reason, String) {
@@ -50,7 +49,7 @@ fn get(it: &mut Fixture, clock_ms: u64, get: GetRequest) -> Option<proto::v1::It
 
 fn configure(it: &mut Fixture, version: u64, values: ValueSettings) {
     let settings = TableSettings { version, values: Some(values), ..TableSettings::default() };
-    it.entry(1, vec![command::Command::Configure(Configure { settings: Some(settings) }).into()]);
+    it.entry(1, vec![command::Command::Configure(Configure { settings: Some(settings.into()) }).into()]);
 }
 
 fn json_only(schema: &'static str) -> ValueSettings {
@@ -62,7 +61,7 @@ fn patches_are_evaluated_when_they_are_applied() {
     let mut it = fixture();
     it.run(1, put("k", r#"{ "a" : 1.10, "n": 1 }"#));
     let merged = done(&mut it, merge("k", r#"{"n":null,"b":[1]}"#));
-    assert!(merged.applied && merged.version == 2);
+    assert_eq!(merged.version, 2);
     assert_eq!(it.value(b"k").unwrap(), r#"{"a":1.10,"b":[1]}"#);
     done(
         &mut it,
@@ -89,11 +88,12 @@ fn a_patch_that_fails_changes_nothing() {
         (patch("absent", "[]"), Reason::NoSuchKey),
         (patch("k", test), Reason::PatchTestFailed),
         (patch("k", path), Reason::NoSuchPath),
-        (ModifyRequest { max_bytes: 8, ..merge("k", r#"{"b":1}"#) }, Reason::ResultTooLarge),
     ] {
         let (found, message) = why(it.run(1, request));
         assert_eq!(found, expected, "{message}");
     }
+    let small = OperationEnvironment { max_value_bytes: 8, ..ENVIRONMENT };
+    assert_eq!(why(it.run(1, with_environment(merge("k", r#"{"b":1}"#), small))).0, Reason::ResultTooLarge);
     assert_eq!(it.value(b"k").unwrap(), r#"{"a":1}"#);
     assert_eq!(it.value(b"text").unwrap(), "hello");
     assert!(it.value(b"absent").is_none());
@@ -110,13 +110,14 @@ fn a_patch_that_fails_changes_nothing() {
 fn a_patch_can_have_a_condition() {
     let mut it = fixture();
     it.run(1, put("k", "{}"));
-    let when =
-        |is, request: ModifyRequest| ModifyRequest { condition: Some(Condition { is: Some(is) }), ..request };
-    let stale = done(&mut it, when(Is::Version(7), merge("k", r#"{"a":1}"#)));
-    assert!(!stale.applied && stale.version == 1);
-    assert!(done(&mut it, when(Is::Version(1), merge("k", r#"{"a":1}"#))).applied);
-    assert!(!done(&mut it, when(Is::Absent(true), merge("k", r#"{"a":2}"#))).applied);
-    assert!(!done(&mut it, when(Is::Exists(true), merge("new", "{}"))).applied);
+    let mut when = |is: Is, request| {
+        let response = it.call(1, ModifyRequest { condition: Some(is.into()), ..request });
+        response.map(|done| done.version).map_err(|failure| unmet_version(&failure))
+    };
+    assert_eq!(when(Is::Version(7), merge("k", r#"{"a":1}"#)), Err(1));
+    assert_eq!(when(Is::Version(1), merge("k", r#"{"a":1}"#)), Ok(2));
+    assert_eq!(when(Is::Exists(false), merge("k", r#"{"a":2}"#)), Err(2));
+    assert_eq!(when(Is::Exists(true), merge("new", "{}")), Err(0));
     assert_eq!(it.value(b"k").unwrap(), r#"{"a":1}"#);
     assert!(it.value(b"new").is_none());
 }
@@ -129,8 +130,10 @@ fn a_patch_keeps_the_deadline_of_an_item() {
     done(&mut it, merge("k", r#"{"a":1}"#));
     let item = get(&mut it, 1, GetRequest { key: "k".into(), ..GetRequest::default() }).unwrap();
     assert_eq!(item.expires_at_ms, Some(101));
-    let made = ModifyRequest { default_ttl_ms: 50, ..merge("new", "{}") };
-    done(&mut it, made);
+    it.run(
+        1,
+        with_environment(merge("new", "{}"), OperationEnvironment { default_ttl_ms: 50, ..ENVIRONMENT }),
+    );
     let item = get(&mut it, 1, GetRequest { key: "new".into(), ..GetRequest::default() }).unwrap();
     assert_eq!(item.expires_at_ms, Some(51));
 }
@@ -160,11 +163,11 @@ fn a_table_rejects_values_that_violate_its_constraint() {
     done(&mut it, merge("k", r#"{"name":"Ann"}"#));
     // Existing items stay. They can be read, renewed, renamed and deleted.
     assert_eq!(it.value(b"old").unwrap(), "text");
-    let forever = Some(Lifetime { lasts: Some(Lasts::NoExpiry(true)) });
+    let forever = Some(Lifetime { lasts: Some(Lasts::NoExpiry(NoExpiry {})) });
     let renew = Change::Renew(Renew { lifetime: forever, ..Renew::default() });
-    assert!(done(&mut it, ModifyRequest { change: Some(renew), ..merge("old", "") }).applied);
-    let copy = CopyRequest { from: "old".into(), to: "{old}2".into(), ..CopyRequest::default() };
-    assert!(matches!(it.run(1, copy), ResultKind::Copy(copied) if copied.applied));
+    done(&mut it, ModifyRequest { change: Some(renew), ..merge("old", "") });
+    let copy = CopyRequest { source: "old".into(), destination: "{old}2".into(), ..CopyRequest::default() };
+    it.call(1, copy).unwrap();
     it.reload();
     assert_eq!(
         why(it.run(1, put("k", "{}"))).0,
@@ -183,7 +186,7 @@ fn a_batch_or_transaction_with_an_invalid_value_is_rejected_as_a_whole() {
     let operations = |kinds: Vec<OperationKind>| kinds.into_iter().map(Operation::from).collect::<Vec<_>>();
     let both = || operations(vec![put("{t}a", "1"), put("{t}b", "text")]);
     let batch = BatchRequest { operations: both(), atomic: true, ..BatchRequest::default() };
-    assert!(matches!(it.run(1, batch), ResultKind::Batch(batch) if !batch.applied));
+    assert_eq!(it.call(1, batch).unwrap().last_failure().unwrap().reason(), Reason::ViolatesConstraint);
     let txn = TxnRequest { then: both(), ..TxnRequest::default() };
     assert_eq!(why(it.run(1, txn.clone())).0, Reason::ViolatesConstraint);
     let outer = TxnRequest {
@@ -244,7 +247,7 @@ fn a_renewal_can_keep_the_version() {
     let lifetime = Some(Lifetime { lasts: Some(Lasts::TtlMs(500)) });
     let renew = Renew { lifetime, keep_version: true, ..Renew::default() };
     let response = done(&mut it, ModifyRequest { change: Some(Change::Renew(renew)), ..merge("k", "") });
-    assert!(response.applied && response.version == 1);
+    assert_eq!(response.version, 1);
     let item = get(&mut it, 200, GetRequest { key: "k".into(), ..GetRequest::default() }).unwrap();
     assert_eq!((item.version, item.expires_at_ms), (1, Some(501)));
 }

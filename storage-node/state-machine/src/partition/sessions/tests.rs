@@ -1,4 +1,5 @@
-use proto::v1::{ExecuteResponse, PutResponse};
+use proto::internal::ExecuteResponse;
+use proto::v1::PutResponse;
 
 use super::*;
 use crate::engine::Change;
@@ -22,13 +23,13 @@ fn one_of_several(fingerprint: u32, attempt: u32) -> Retry {
     Retry { fingerprint, ..write(1, attempt) }
 }
 
-fn response(version: u64) -> OperationResult {
-    PutResponse { applied: true, version }.into()
+fn response(version: u64) -> PartitionResponse {
+    PutResponse { version }.into()
 }
 
 impl Sessions {
-    fn store(&mut self, retry: &Retry, response: &OperationResult, clock_ms: u64) {
-        self.remember(retry, USER, &stored_response(retry, response, usize::MAX), clock_ms);
+    fn store(&mut self, retry: &Retry, response: &PartitionResponse, clock_ms: u64) {
+        self.remember(retry, USER, &stored_response(retry, response, usize::MAX, true), clock_ms);
     }
 
     fn verdict(&self, retry: &Retry, clock_ms: u64) -> Verdict {
@@ -260,7 +261,7 @@ fn a_large_response_is_written_once_and_deleted_when_it_is_not_needed() {
     let pop = |sequence| Retry { of_node: true, ..write(sequence, 0) };
     let job = |sequence: u64| {
         let replies = vec![vec![sequence as u8; JOB_BYTES].into()];
-        OperationResult::from(ExecuteResponse { replies, ..ExecuteResponse::default() })
+        PartitionResponse::from(ExecuteResponse { replies, ..ExecuteResponse::default() })
     };
     let mut sessions = Sessions::default();
     let mut records = BTreeMap::new();
@@ -296,7 +297,7 @@ fn a_write_does_not_store_all_responses_of_its_session_again() {
     const WRITES: u64 = 2 * MAX_SESSION_RESPONSES as u64;
     let reply = |sequence: u64| {
         let replies = vec![vec![sequence as u8; MAX_RESPONSE_BYTES - 50].into()];
-        OperationResult::from(ExecuteResponse { replies, ..ExecuteResponse::default() })
+        PartitionResponse::from(ExecuteResponse { replies, ..ExecuteResponse::default() })
     };
     let mut sessions = Sessions::default();
     let mut records = BTreeMap::new();

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use placement::TableId;
 use proto::ResultKind;
-use proto::v1::{
-    BuildIndex, ClearRequest, ClearResponse, Configure, PutRequest, Retry, Session, TableSettings, command,
-    index_record::State,
+use proto::internal::{
+    BuildIndex, ClearRequest, ClearResponse, Configure, Retry, Session, command, index_record::State,
 };
+use proto::v1::{PutRequest, TableSettings};
 
 use super::*;
 use crate::engine::StateEngine;
@@ -16,7 +16,7 @@ use crate::partition::CommandResult;
 use crate::partition::execution::{Proposal, WriteRequest};
 use crate::partition::indexes::read_record;
 use crate::partition::read::{ReadResult, read_key};
-use crate::partition::state::tests::operation;
+use crate::partition::state::tests::{operation, with_retry};
 
 const PARENT: PartitionId = PartitionId(4);
 const CHILD: PartitionId = PartitionId(9);
@@ -47,13 +47,13 @@ fn split() -> Split {
 
 fn put(key: &str, value: &str, sequence: u64) -> Proposal {
     let retry = Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() };
-    operation(PutRequest {
+    let put = PutRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
         value: Bytes::copy_from_slice(value.as_bytes()),
         ttl_ms: if sequence.is_multiple_of(3) { 500 } else { 0 },
-        retry: Some(retry),
         ..PutRequest::default()
-    })
+    };
+    operation(with_retry(put, retry))
 }
 
 fn is_upper(key: &str) -> bool {
@@ -67,7 +67,8 @@ fn key_of(upper: bool) -> String {
 /// The log of a partition, which includes a split: alone in its entry, or among other commands.
 fn log(alone: bool) -> Vec<Bytes> {
     let settings = proto::v1::TableSettings { version: 1, ..proto::v1::TableSettings::default() };
-    let configure = Proposal::from(command::Command::Configure(Configure { settings: Some(settings) }));
+    let configure =
+        Proposal::from(command::Command::Configure(Configure { settings: Some(settings.into()) }));
     let mut entries = vec![(1_000, vec![configure])];
     for number in 0..20_u64 {
         entries.push((1_000 + number * 20, vec![put(&format!("key-{number}"), "first", number)]));
@@ -76,7 +77,7 @@ fn log(alone: bool) -> Vec<Bytes> {
     if alone {
         entries.push((2_000, vec![cut]));
     } else {
-        let trim = command::Command::TrimHistory(proto::v1::TrimHistory { up_to: 3 }).into();
+        let trim = command::Command::TrimHistory(proto::internal::TrimHistory { up_to: 3 }).into();
         entries.push((2_000, vec![cut, trim]));
     }
     entries.push((2_100, vec![Proposal::TICK]));
@@ -184,7 +185,7 @@ fn the_child_continues_from_the_state_of_the_parent() {
     let again = put(&format!("key-{upper}"), "sent again", upper);
     let answers = child.propose(&[again], 2_500, &*it.engine, &mut Vec::new()).unwrap();
     let [CommandResult::Operation(answer)] = &answers[..] else { panic!("{answers:?}") };
-    assert!(matches!(&answer.result, Some(ResultKind::Put(put)) if put.version == upper + 1), "{answer:?}");
+    assert!(matches!(answer.result(), Some(ResultKind::Put(put)) if put.version == upper + 1), "{answer:?}");
     assert_eq!(child.progress.counter, before.counter, "it is not applied again");
 }
 
@@ -300,7 +301,8 @@ fn an_index_build_continues_in_both_partitions() {
         ..proto::v1::IndexSettings::default()
     };
     let settings = TableSettings { version: 1, indexes: vec![index], ..TableSettings::default() };
-    let configure: Proposal = command::Command::Configure(Configure { settings: Some(settings) }).into();
+    let configure: Proposal =
+        command::Command::Configure(Configure { settings: Some(settings.into()) }).into();
     let build = |items| {
         command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX, estimated_percent: 0 })
             .into()
@@ -358,8 +360,8 @@ fn an_index_build_continues_in_both_partitions() {
 #[test]
 fn a_clear_is_applied_once_and_says_which_buckets_it_has_cleared() {
     let clear = |sequence| {
-        let retry = Some(Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() });
-        operation(ClearRequest { last_bucket: 3, retry, ..ClearRequest::default() })
+        let retry = Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() };
+        operation(with_retry(ClearRequest { last_bucket: 3, ..ClearRequest::default() }, retry))
     };
     let cleared = |last_bucket| CommandResult::Operation(ClearResponse { last_bucket }.into());
     let mut it = TestReplica::new(MemoryState::new());
@@ -375,7 +377,7 @@ fn a_clear_is_applied_once_and_says_which_buckets_it_has_cleared() {
 fn a_partition_is_split_only_while_its_items_are_stored_by_bucket() {
     let mut it = crate::partition::state::tests::fixture();
     for (single_order, is_split) in [(true, false), (true, false), (false, false), (false, true)] {
-        let step = command::Command::Reorder(proto::v1::Reorder { single_order, items: 1, bytes: 1 });
+        let step = command::Command::Reorder(proto::internal::Reorder { single_order, items: 1, bytes: 1 });
         let results = it.entry(1, vec![step.into(), command::Command::Split(split()).into()]);
         assert!(matches!(results[1], CommandResult::Reshaped(done) if done == is_split), "{results:?}");
     }

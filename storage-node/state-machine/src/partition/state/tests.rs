@@ -1,10 +1,12 @@
 use placement::{Bucket, BucketCount, BucketRange, TableId};
-use proto::v1::{
-    BatchRequest, Compare, Condition, DeleteRequest, GetRequest, Operation, PutRequest, Reason,
-    Result as OperationResult, Retry, ScanPage, ScanPageRequest, TrimSessions, TxnRequest, compare::That,
-    condition::Is,
+use proto::internal::{
+    OperationEnvironment, PartitionRequest, PartitionResponse, Retry, ScanPage, ScanPageRequest, TrimSessions,
 };
-use proto::{OperationKind, ResultKind};
+use proto::v1::{
+    BatchRequest, Compare, Condition, DeleteRequest, Failure, GetRequest, Operation, PutRequest, Reason,
+    TxnRequest, compare::That, condition::Is,
+};
+use proto::{MAX_READ_BYTES, OperationKind, ResultKind, TypedOperation};
 
 use super::*;
 use crate::change::{ChangeKind, StoredChange};
@@ -17,6 +19,12 @@ use crate::partition::read::{Clocks, ReadResult, read_key, scan_page};
 use crate::partition::sessions::SessionUsage;
 
 const GROUP: PartitionId = PartitionId(4);
+pub(in crate::partition) const ENVIRONMENT: OperationEnvironment = OperationEnvironment {
+    default_ttl_ms: 0,
+    max_value_bytes: 8 << 20,
+    max_read_bytes: MAX_READ_BYTES,
+    read_limit_shares: 0,
+};
 
 pub(in crate::partition) struct Fixture {
     engine: std::sync::Arc<dyn StateEngine>,
@@ -85,10 +93,27 @@ impl Fixture {
         &self.partition
     }
 
-    pub(in crate::partition) fn run(&mut self, clock_ms: u64, kind: impl Into<OperationKind>) -> ResultKind {
-        let mut answers = self.entry(clock_ms, vec![operation(kind)]);
-        match answers.pop() {
-            Some(CommandResult::Operation(OperationResult { result: Some(outcome) })) => outcome,
+    /// Runs an operation of the public API.
+    pub(in crate::partition) fn run(
+        &mut self,
+        clock_ms: u64,
+        request: impl Into<PartitionRequest>,
+    ) -> ResultKind {
+        self.respond(clock_ms, request).result().unwrap().clone()
+    }
+
+    /// Runs any request. Returns the response of its type, or its failure.
+    pub(in crate::partition) fn call<O: TypedOperation>(
+        &mut self,
+        clock_ms: u64,
+        request: O,
+    ) -> Result<O::Response, Failure> {
+        O::response(self.respond(clock_ms, request))
+    }
+
+    fn respond(&mut self, clock_ms: u64, request: impl Into<PartitionRequest>) -> PartitionResponse {
+        match self.entry(clock_ms, vec![operation(request)]).pop() {
+            Some(CommandResult::Operation(response)) => response,
             other => panic!("{other:?}"),
         }
     }
@@ -114,8 +139,28 @@ impl Fixture {
     }
 }
 
-pub(in crate::partition) fn operation(kind: impl Into<OperationKind>) -> Proposal {
-    Proposal::operation(kind)
+pub(in crate::partition) fn operation(request: impl Into<PartitionRequest>) -> Proposal {
+    Proposal::operation(request)
+}
+
+pub(in crate::partition) fn with_retry(
+    request: impl Into<PartitionRequest>,
+    retry: Retry,
+) -> PartitionRequest {
+    PartitionRequest { retry: Some(retry), ..request.into() }
+}
+
+pub(in crate::partition) fn with_environment(
+    request: impl Into<PartitionRequest>,
+    environment: OperationEnvironment,
+) -> PartitionRequest {
+    PartitionRequest { environment: Some(environment), ..request.into() }
+}
+
+/// The current version in the failure of a condition.
+pub(in crate::partition) fn unmet_version(failure: &Failure) -> u64 {
+    assert_eq!(failure.reason(), Reason::ConditionNotMet, "{failure:?}");
+    failure.current_version().unwrap()
 }
 
 fn put(key: &'static str, value: &'static str) -> PutRequest {
@@ -126,34 +171,50 @@ fn when(is: Is) -> Condition {
     Condition { is: Some(is) }
 }
 
+/// The new version of the key `a`, or its current one if the condition does not hold.
+fn put_if(it: &mut Fixture, is: Is, value: &'static str) -> Result<u64, u64> {
+    let response = it.call(1, PutRequest { condition: Some(when(is)), ..put("a", value) });
+    response.map(|put| put.version).map_err(|failure| unmet_version(&failure))
+}
+
 #[test]
 fn conditions_are_checked_when_a_write_is_evaluated() {
     let mut it = fixture();
-    let applied = |outcome| match outcome {
-        ResultKind::Put(put) => (put.applied, put.version),
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(
-        applied(it.run(1, PutRequest { condition: Some(when(Is::Exists(true))), ..put("a", "0") })),
-        (false, 0)
-    );
-    assert_eq!(
-        applied(it.run(1, PutRequest { condition: Some(when(Is::Absent(true))), ..put("a", "1") })),
-        (true, 1)
-    );
-    assert_eq!(
-        applied(it.run(1, PutRequest { condition: Some(when(Is::Absent(true))), ..put("a", "2") })),
-        (false, 1)
-    );
-    assert_eq!(
-        applied(it.run(1, PutRequest { condition: Some(when(Is::Version(1))), ..put("a", "3") })),
-        (true, 2)
-    );
-    assert_eq!(
-        applied(it.run(1, PutRequest { condition: Some(when(Is::Version(1))), ..put("a", "4") })),
-        (false, 2)
-    );
+    assert_eq!(put_if(&mut it, Is::Exists(true), "0"), Err(0));
+    assert_eq!(put_if(&mut it, Is::Exists(false), "1"), Ok(1));
+    assert_eq!(put_if(&mut it, Is::Exists(false), "2"), Err(1));
+    assert_eq!(put_if(&mut it, Is::Version(1), "3"), Ok(2));
+    assert_eq!(put_if(&mut it, Is::Version(1), "4"), Err(2));
     assert_eq!(it.value(b"a").unwrap(), "3");
+}
+
+#[test]
+fn a_condition_on_version_0_holds_only_for_an_absent_key() {
+    let mut it = fixture();
+    assert_eq!(put_if(&mut it, Is::Version(1), "0"), Err(0));
+    assert_eq!(put_if(&mut it, Is::Version(0), "1"), Ok(1));
+    assert_eq!(put_if(&mut it, Is::Version(0), "2"), Err(1));
+    it.run(1, DeleteRequest { key: "a".into(), ..DeleteRequest::default() });
+    assert_eq!(put_if(&mut it, Is::Version(0), "3"), Ok(3));
+}
+
+#[test]
+fn a_retry_gets_the_same_failed_condition_although_it_holds_now() {
+    for of_request_id in [false, true] {
+        let mut it = fixture();
+        let write = |attempt| {
+            let retry =
+                Retry { client: vec![9; 16].into(), sequence: 1, attempt, of_request_id, ..Retry::default() };
+            with_retry(PutRequest { condition: Some(when(Is::Version(2))), ..put("a", "retried") }, retry)
+        };
+        it.run(1, put("a", "1"));
+        let first = PutRequest::response(it.run(1, write(0))).unwrap_err();
+        assert_eq!(unmet_version(&first), 1);
+        assert_eq!(it.call(1, put("a", "2")).unwrap().version, 2);
+        it.reload();
+        assert_eq!(it.run(1, write(1)), first.into());
+        assert_eq!(it.value(b"a").unwrap(), "2");
+    }
 }
 
 #[test]
@@ -165,19 +226,15 @@ fn later_commands_of_an_entry_see_the_earlier_ones() {
             operation(put("a", "1")),
             operation(GetRequest { key: "a".into(), ..GetRequest::default() }),
             operation(DeleteRequest { key: "a".into(), ..DeleteRequest::default() }),
-            operation(PutRequest { condition: Some(when(Is::Absent(true))), ..put("a", "2") }),
+            operation(PutRequest { condition: Some(when(Is::Exists(false))), ..put("a", "2") }),
         ],
     );
-    let CommandResult::Operation(OperationResult { result: Some(ResultKind::Get(got)) }) = &answers[1] else {
-        panic!()
+    let [_, CommandResult::Operation(got), _, CommandResult::Operation(second)] = &answers[..] else {
+        panic!("{answers:?}")
     };
-    assert_eq!(got.item.as_ref().unwrap().value, "1");
-    let CommandResult::Operation(OperationResult { result: Some(ResultKind::Put(second)) }) = &answers[3]
-    else {
-        panic!()
-    };
+    assert_eq!(GetRequest::response(got.clone()).unwrap().item.unwrap().value, "1");
     // The delete was a change of its own.
-    assert_eq!((second.applied, second.version), (true, 3));
+    assert_eq!(PutRequest::response(second.clone()).unwrap().version, 3);
     assert_eq!(it.value(b"a").unwrap(), "2");
 }
 
@@ -192,10 +249,10 @@ fn an_atomic_batch_is_all_or_nothing() {
         OperationKind::Batch(BatchRequest { operations, atomic: true, ..BatchRequest::default() })
     };
     let ResultKind::Batch(stopped) = it.run(1, batch(Some(when(Is::Exists(true))))) else { panic!() };
-    assert!(!stopped.applied);
+    assert_eq!(stopped.last_failure().map(unmet_version), Some(0));
     assert_eq!((it.value(b"{t}a").unwrap(), it.value(b"{t}b")), ("old".into(), None));
-    let ResultKind::Batch(done) = it.run(1, batch(Some(when(Is::Absent(true))))) else { panic!() };
-    assert!(done.applied && done.results.len() == 3);
+    let ResultKind::Batch(done) = it.run(1, batch(Some(when(Is::Exists(false))))) else { panic!() };
+    assert!(done.last_failure().is_none() && done.results.len() == 3);
     assert_eq!(it.value(b"{t}b").unwrap(), "new");
 }
 
@@ -210,9 +267,9 @@ fn a_transaction_applies_one_of_its_two_lists() {
         ..TxnRequest::default()
     });
     let ResultKind::Txn(first) = it.run(1, buy.clone()) else { panic!() };
-    assert!(first.succeeded);
+    assert_eq!(first.succeeded, Some(true));
     let ResultKind::Txn(second) = it.run(1, buy) else { panic!() };
-    assert!(!second.succeeded);
+    assert_eq!(second.succeeded, Some(false));
     let Some(ResultKind::Get(got)) = &second.results[0].result else { panic!() };
     assert_eq!(got.item.as_ref().unwrap().value, "0");
 }
@@ -284,9 +341,7 @@ fn a_key_that_was_put_again_outlives_its_old_deadline() {
 fn a_retried_write_is_applied_once_even_after_a_restart() {
     let mut it = fixture();
     let retry = Retry { client: vec![9; 16].into(), sequence: 1, ..Retry::default() };
-    let write = |attempt| {
-        OperationKind::Put(PutRequest { retry: Some(Retry { attempt, ..retry.clone() }), ..put("a", "1") })
-    };
+    let write = |attempt| with_retry(put("a", "1"), Retry { attempt, ..retry.clone() });
     let first = it.run(1, write(0));
     it.run(1, put("a", "2"));
     it.reload();
@@ -299,7 +354,7 @@ fn a_dropped_session_makes_the_outcome_of_a_retry_unknown() {
     let mut it = fixture();
     let write = |attempt| {
         let retry = Retry { client: vec![9; 16].into(), sequence: 1, attempt, ..Retry::default() };
-        PutRequest { retry: Some(retry), ..put("a", "1") }
+        with_retry(put("a", "1"), retry)
     };
     it.run(1_000, write(0));
     assert_eq!(it.partition().sessions.lock().usage().count, 1);
@@ -315,7 +370,7 @@ fn a_write_with_the_sequence_number_of_another_one_is_rejected() {
     let mut it = fixture();
     let write = |value, fingerprint| {
         let retry = Retry { client: vec![9; 16].into(), sequence: 1, fingerprint, ..Retry::default() };
-        OperationKind::Put(PutRequest { retry: Some(retry), ..put("a", value) })
+        with_retry(put("a", value), retry)
     };
     let first = it.run(1, write("1", 7));
     it.reload();

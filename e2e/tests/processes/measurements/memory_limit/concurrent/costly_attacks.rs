@@ -85,7 +85,7 @@ pub fn all() -> Vec<Attack> {
             in_table(user, "flushed", &"SET k 1\r\nFLUSHDB\r\n".repeat(1000))
         }),
         attack("peer, no user: streams without TLS", Port::Peer, 200, |_| {
-            open_streams("/trilith.v1.Peer/GroupStatus", "", 1000)
+            open_streams("/trilith.internal.v1.Peer/GroupStatus", "", 1000)
         }),
         attack("peer, no user: silent connections", Port::Peer, 1000, |_| raw("")),
     ];

@@ -10,7 +10,7 @@ use e2e::until::until_every;
 use futures::future::try_join_all;
 use placement::PartitionId;
 use prost::Message as _;
-use proto::v1::{GroupReport, GroupStatusRequest, GroupStatusResponse};
+use proto::internal::{GroupReport, GroupStatusRequest, GroupStatusResponse};
 use trilith_client::{Client, Options};
 
 use super::super::wire::message;
@@ -78,7 +78,7 @@ impl std::fmt::Display for Leadership {
 /// Calls the peer port with the certificate of the nodes.
 async fn report(target: &Target, node: usize, group: u64) -> anyhow::Result<GroupReport> {
     let file = |name| target.certificates.nodes().join("peers").join(name).display().to_string();
-    let url = format!("https://{}/trilith.v1.Peer/GroupStatus", target.cluster.peer_endpoint(node)?);
+    let url = format!("https://{}/trilith.internal.v1.Peer/GroupStatus", target.cluster.peer_endpoint(node)?);
     // With ALPN, curl would offer HTTP/1.1 too, and the node would choose it.
     let tls = ["--no-alpn", "--insecure", "--cert", &file("tls.crt"), "--key", &file("tls.key")];
     let call =

@@ -119,7 +119,7 @@ async fn restore(api: Api, request: Request) -> ApiResult {
         to: to.unwrap_or_default(),
         ..RestoreTableRequest::default()
     };
-    let started = api.admin(request).await?;
+    let started = api.admin(request).await?.restore.unwrap_or_default();
     json(StatusCode::ACCEPTED, &StartedRestore { table: name, state: started.into() })
 }
 
@@ -136,7 +136,7 @@ async fn test(api: Api, request: Request) -> ApiResult {
     Query::parse(&parts, &[])?;
     let source = Some(source_in(url::full_path(&parts))?);
     let request = TestBackupRequest { source };
-    let started = api.admin(request).await?;
+    let started = api.admin(request).await?.job.unwrap_or_default();
     json(StatusCode::ACCEPTED, &JobView::from(started))
 }
 

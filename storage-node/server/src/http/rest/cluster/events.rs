@@ -59,7 +59,7 @@ async fn events(api: Api, request: Request) -> ApiResult {
 
 fn parse_kind(name: &str) -> Result<i32, Problem> {
     // The names are in lower case.
-    let kind = Kind::from_str_name(&name.to_ascii_uppercase());
-    let kind = kind.filter(|kind| *kind != Kind::Unknown && kind.as_str_name().to_ascii_lowercase() == name);
+    let kind = Kind::from_name(name);
+    let kind = kind.filter(|kind| *kind != Kind::Unknown && kind.name() == name);
     kind.map(i32::from).ok_or_else(|| Problem::invalid(format!("there is no kind of events {name:?}")))
 }

@@ -4,7 +4,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use proto::v1::{
-    CanRestartRequest, DrainNodeRequest, ListNodesRequest, NodeResponse, Reason, RemoveNodeRequest,
+    CanRestartRequest, DrainNodeRequest, DrainStatus, ListNodesRequest, Reason, RemoveNodeRequest,
     UndrainNodeRequest,
 };
 use utoipa::IntoParams;
@@ -90,7 +90,7 @@ async fn can_restart(api: Api, request: Request) -> ApiResult {
     responses((status = 200, body = DrainProgress, description = "The drain has started"), ClusterChangeProblems)
 )]
 async fn drain(api: Api, request: Request) -> ApiResult {
-    progress(api.admin(DrainNodeRequest { node: node_in(&request.into_parts().0)? }).await?)
+    progress(api.admin(DrainNodeRequest { node: node_in(&request.into_parts().0)? }).await?.status)
 }
 
 /// Undrain a node
@@ -102,7 +102,7 @@ async fn drain(api: Api, request: Request) -> ApiResult {
     responses((status = 200, body = DrainProgress, description = "The node is in service again"), ClusterChangeProblems)
 )]
 async fn undrain(api: Api, request: Request) -> ApiResult {
-    progress(api.admin(UndrainNodeRequest { node: node_in(&request.into_parts().0)? }).await?)
+    progress(api.admin(UndrainNodeRequest { node: node_in(&request.into_parts().0)? }).await?.status)
 }
 
 /// Remove a drained node
@@ -114,11 +114,11 @@ async fn undrain(api: Api, request: Request) -> ApiResult {
     responses((status = 200, body = DrainProgress, description = "The node is removed"), ClusterChangeProblems)
 )]
 async fn remove(api: Api, request: Request) -> ApiResult {
-    progress(api.admin(RemoveNodeRequest { node: node_in(&request.into_parts().0)? }).await?)
+    progress(api.admin(RemoveNodeRequest { node: node_in(&request.into_parts().0)? }).await?.status)
 }
 
-fn progress(changed: NodeResponse) -> ApiResult {
-    json(StatusCode::OK, &DrainProgress::from(changed))
+fn progress(changed: Option<DrainStatus>) -> ApiResult {
+    json(StatusCode::OK, &DrainProgress::from(changed.unwrap_or_default()))
 }
 
 /// Parses the node in the path of a request without parameters.

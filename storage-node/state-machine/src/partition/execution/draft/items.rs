@@ -10,7 +10,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use placement::Bucket;
-use proto::v1::item_write::Kind;
+use proto::internal::item_write::Kind;
 
 use super::{EffectSize, events};
 use crate::engine::{StateResult, StateView};

@@ -1,30 +1,25 @@
-use proto::OperationKind;
-use proto::ResultKind;
-use proto::v1::{
-    BatchRequest, ClearRequest, GetRequest, ModifyResponse, Operation, Overwrite, PutRequest, Reason,
-    TxnRequest,
-};
+use proto::internal::{ClearRequest, OperationEnvironment};
+use proto::v1::lifetime::NoExpiry;
+use proto::v1::{BatchRequest, GetRequest, Operation, Overwrite, PutRequest, Take, TxnRequest};
+use proto::{OperationKind, ResultKind, TypedOperation};
 
 use super::*;
-use crate::partition::state::tests::{Fixture, fixture};
+use crate::partition::state::tests::{
+    ENVIRONMENT, Fixture, fixture, operation, unmet_version, with_environment,
+};
+
+const SMALL_VALUES: OperationEnvironment = OperationEnvironment { max_value_bytes: 100, ..ENVIRONMENT };
 
 fn modify(key: &'static str, change: Change) -> ModifyRequest {
-    let key = Bytes::from_static(key.as_bytes());
-    ModifyRequest { key, change: Some(change), max_bytes: 100, ..ModifyRequest::default() }
+    ModifyRequest { key: key.into(), change: Some(change), ..ModifyRequest::default() }
 }
 
 fn changed(it: &mut Fixture, clock_ms: u64, request: ModifyRequest) -> ModifyResponse {
-    match it.run(clock_ms, request) {
-        ResultKind::Modify(response) => response,
-        other => panic!("{other:?}"),
-    }
+    ModifyRequest::response(it.run(clock_ms, with_environment(request, SMALL_VALUES))).unwrap()
 }
 
 fn refused(it: &mut Fixture, request: ModifyRequest) -> Reason {
-    match it.run(1, request) {
-        ResultKind::Failure(failure) => failure.reason(),
-        other => panic!("{other:?}"),
-    }
+    ModifyRequest::response(it.run(1, with_environment(request, SMALL_VALUES))).unwrap_err().reason()
 }
 
 fn put(it: &mut Fixture, key: &'static str, value: &'static str, ttl_ms: u64) {
@@ -73,7 +68,7 @@ fn values_grow_up_to_their_limit() {
     assert_eq!(refused(&mut it, modify("v", over(u64::MAX, "x"))), Reason::ResultTooLarge);
     assert_eq!(refused(&mut it, modify("v", Change::Append(vec![b'x'; 94].into()))), Reason::ResultTooLarge);
     let nothing = changed(&mut it, 1, modify("absent", over(3, "")));
-    assert!(!nothing.applied && it.value(b"absent").is_none());
+    assert!(nothing.version == 0 && it.value(b"absent").is_none());
 }
 
 #[test]
@@ -83,18 +78,20 @@ fn the_previous_item_is_returned() {
     let replace = Replace { value: "new".into(), ..Replace::default() };
     let request = ModifyRequest { return_before: true, ..modify("k", Change::Replace(replace)) };
     assert_eq!(changed(&mut it, 1, request).before.unwrap().value, "old");
-    let take = ModifyRequest { return_before: true, ..modify("k", Change::Take(true)) };
+    let take = modify("k", Change::Take(Take {}));
     assert_eq!(changed(&mut it, 1, take.clone()).before.unwrap().value, "new");
     assert!(it.value(b"k").is_none());
-    let again = changed(&mut it, 1, take);
-    assert!(again.before.is_none() && !again.applied);
+    assert_eq!(changed(&mut it, 1, take), ModifyResponse::default());
 }
 
 #[test]
 fn a_ttl_can_be_changed_under_conditions() {
     let mut it = fixture();
     put(&mut it, "k", "v", 0);
-    let mut applied = |lasts, only| changed(&mut it, 1, renewed("k", lasts, only)).applied;
+    let mut applied = |lasts, only| {
+        let response = it.call(1, renewed("k", lasts, only));
+        response.inspect_err(|failure| assert_ne!(unmet_version(failure), 0)).is_ok()
+    };
     assert!(!applied(Lasts::TtlMs(50), Only::IfTtl));
     assert!(!applied(Lasts::TtlMs(50), Only::IfLater), "an item without a TTL lasts longest");
     assert!(!applied(Lasts::TtlMs(50), Only::IfTtlAndEarlier));
@@ -103,8 +100,8 @@ fn a_ttl_can_be_changed_under_conditions() {
     assert!(!applied(Lasts::TtlMs(60), Only::IfEarlier));
     assert!(applied(Lasts::TtlMs(60), Only::IfLater));
     assert!(applied(Lasts::ExpiresAtMs(40), Only::IfTtlAndEarlier));
-    assert!(applied(Lasts::NoExpiry(true), Only::IfTtl));
-    assert!(applied(Lasts::ExpiresAtMs(1), Only::Always), "a time in the past");
+    assert!(applied(Lasts::NoExpiry(NoExpiry {}), Only::IfTtl));
+    assert!(applied(Lasts::ExpiresAtMs(1), Only::Unspecified), "a time in the past");
     assert!(it.value(b"k").is_none());
     // A changed value keeps the deadline of its item. A replaced one does not.
     put(&mut it, "k", "1", 50);
@@ -112,8 +109,9 @@ fn a_ttl_can_be_changed_under_conditions() {
     assert!(it.value(b"k").is_some());
     changed(&mut it, 51, modify("other", Change::Add(1)));
     assert!(it.value(b"k").is_none());
-    let made = ModifyRequest { default_ttl_ms: 10, ..modify("made", Change::Add(1)) };
-    changed(&mut it, 60, made);
+    let environment = OperationEnvironment { default_ttl_ms: 10, ..ENVIRONMENT };
+    it.run(60, with_environment(modify("made", Change::Add(1)), environment));
+    assert!(it.value(b"made").is_some());
     changed(&mut it, 70, modify("other", Change::Add(1)));
     assert!(it.value(b"made").is_none(), "a new item gets the table's default TTL");
 }
@@ -122,20 +120,18 @@ fn a_ttl_can_be_changed_under_conditions() {
 fn copies_keep_the_value_and_its_deadline() {
     let mut it = fixture();
     let copied = |it: &mut Fixture, from: &'static str, to: &'static str, replace, remove_source| {
-        let from = from.into();
-        let to = to.into();
-        match it.run(1, CopyRequest { from, to, replace, remove_source, ..CopyRequest::default() }) {
-            ResultKind::Copy(copied) => (copied.applied, copied.source_absent),
-            other => panic!("{other:?}"),
-        }
+        let source = from.into();
+        let destination = to.into();
+        let copy = CopyRequest { source, destination, replace, remove_source, ..CopyRequest::default() };
+        it.call(1, copy).map(drop).map_err(|failure| failure.reason())
     };
-    assert_eq!(copied(&mut it, "{t}a", "{t}b", true, false), (false, true));
+    assert_eq!(copied(&mut it, "{t}a", "{t}b", true, false), Err(Reason::NoSuchKey));
     put(&mut it, "{t}a", "v", 50);
-    assert_eq!(copied(&mut it, "{t}a", "{t}b", false, false), (true, false));
-    assert_eq!(copied(&mut it, "{t}a", "{t}b", false, false), (false, false));
-    assert_eq!(copied(&mut it, "{t}a", "{t}b", true, true), (true, false));
+    assert_eq!(copied(&mut it, "{t}a", "{t}b", false, false), Ok(()));
+    assert_eq!(copied(&mut it, "{t}a", "{t}b", false, false), Err(Reason::ConditionNotMet));
+    assert_eq!(copied(&mut it, "{t}a", "{t}b", true, true), Ok(()));
     assert!(it.value(b"{t}a").is_none() && it.value(b"{t}b").unwrap() == "v");
-    assert_eq!(copied(&mut it, "{t}b", "{t}b", true, true), (true, false), "renamed to itself");
+    assert_eq!(copied(&mut it, "{t}b", "{t}b", true, true), Ok(()), "renamed to itself");
     changed(&mut it, 51, modify("n", Change::Add(1)));
     assert!(it.value(b"{t}b").is_none());
 }
@@ -145,22 +141,19 @@ fn a_clear_deletes_what_was_written_before_it_in_its_buckets() {
     let mut it = fixture();
     put(&mut it, "a", "1", 0);
     put(&mut it, "b", "2", 1000);
-    let clear =
-        OperationKind::Clear(ClearRequest { first_bucket: 0, last_bucket: 3, ..ClearRequest::default() });
     let all = vec![
-        OperationKind::Put(PutRequest { key: "c".into(), value: "3".into(), ..PutRequest::default() }),
-        clear,
-        OperationKind::Get(GetRequest { key: "a".into(), ..GetRequest::default() }),
-        OperationKind::Put(PutRequest { key: "d".into(), value: "4".into(), ..PutRequest::default() }),
+        operation(PutRequest { key: "c".into(), value: "3".into(), ..PutRequest::default() }),
+        operation(ClearRequest { first_bucket: 0, last_bucket: 3, ..ClearRequest::default() }),
+        operation(GetRequest { key: "a".into(), ..GetRequest::default() }),
+        operation(PutRequest { key: "d".into(), value: "4".into(), ..PutRequest::default() }),
     ];
-    let answers = it.entry(2, all.into_iter().map(crate::partition::state::tests::operation).collect());
+    let answers = it.entry(2, all);
     let got = format!("{:?}", answers[2]);
     assert!(got.contains("item: None"), "{got}");
     for (key, wanted) in [("a", None), ("b", None), ("c", None), ("d", Some("4"))] {
         assert_eq!(it.value(key.as_bytes()).as_deref(), wanted.map(str::as_bytes), "{key}");
     }
-    let beyond =
-        OperationKind::Clear(ClearRequest { first_bucket: 4, last_bucket: 4, ..ClearRequest::default() });
+    let beyond = ClearRequest { first_bucket: 4, last_bucket: 4, ..ClearRequest::default() };
     assert!(matches!(it.run(3, beyond), ResultKind::Failure(_)), "buckets of other partitions");
 }
 
@@ -190,7 +183,7 @@ fn a_transaction_can_contain_transactions_with_their_own_conditions() {
     let inner = |key: &'static str| {
         let put = PutRequest { key: key.into(), value: "v".into(), ..PutRequest::default() };
         let absent =
-            proto::v1::Compare { key: key.into(), that: Some(proto::v1::compare::That::Absent(true)) };
+            proto::v1::Compare { key: key.into(), that: Some(proto::v1::compare::That::Exists(false)) };
         let then = vec![Operation::from(put)];
         Operation::from(TxnRequest { compares: vec![absent], then, ..TxnRequest::default() })
     };
@@ -199,7 +192,7 @@ fn a_transaction_can_contain_transactions_with_their_own_conditions() {
     let succeeded: Vec<_> = txn
         .results
         .into_iter()
-        .map(|result| matches!(result.result, Some(ResultKind::Txn(inner)) if inner.succeeded))
+        .map(|result| matches!(result.result, Some(ResultKind::Txn(inner)) if inner.succeeded.unwrap()))
         .collect();
     assert_eq!(succeeded, [true, false]);
 }

@@ -1,6 +1,5 @@
 //! Ordinary work passes the limits, and expensive work takes turns. `tests/metering` tries all commands.
 
-use proto::TypedOperation;
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
     BatchRequest, GetRequest, HistorySettings, ModifyRequest, Reason, ValueSettings, modify_request::Change,
@@ -29,7 +28,7 @@ fn failing_patches_cost_replicas_nothing_and_end_their_entry() {
     let value = format!(r#"{{"v":1,"a":"{}"}}"#, "x".repeat(4 << 20));
     it.replica.run(1, PutRequest { key: "k".into(), value: value.into(), ..PutRequest::default() });
     let change = Some(Change::JsonPatch(r#"[{"op":"test","path":"/v","value":2}]"#.into()));
-    let patch = ModifyRequest { key: "k".into(), change, max_bytes: 8 << 20, ..ModifyRequest::default() };
+    let patch = ModifyRequest { key: "k".into(), change, ..ModifyRequest::default() };
     let batch = BatchRequest { operations: vec![patch.into(); 1_000], ..BatchRequest::default() };
     let mut entry = it.evaluate_operations([batch.into()]);
     assert_eq!(entry.size, EffectSize::default());
@@ -45,7 +44,7 @@ fn a_batch_continues_in_higher_tiers_and_repeats_nothing() {
     let mut it = leader();
     let append = |key: &'static str, bytes| {
         let change = Some(Change::Append(vec![b'x'; bytes].into()));
-        ModifyRequest { key: key.into(), change, max_bytes: 8 << 20, ..ModifyRequest::default() }.into()
+        ModifyRequest { key: key.into(), change, ..ModifyRequest::default() }.into()
     };
     let operations =
         vec![append("n", 1), append("a", 1 << 20), append("n", 1), append("b", 5 << 20), append("n", 1)];
@@ -132,9 +131,8 @@ fn a_response_that_does_not_fit_beside_its_effects_is_returned_but_not_stored() 
     let put = PutRequest { key: "k".into(), value: vec![0; 7 << 20].into(), ..PutRequest::default() };
     let get = GetRequest { key: "k".into(), ..GetRequest::default() };
     let operations = vec![put.into(), get.clone().into(), get.into()];
-    let batch =
-        BatchRequest { operations, atomic: true, retry: numbered("", 0).retry, ..BatchRequest::default() };
-    assert!(BatchRequest::response(it.replica.run(1, batch.clone())).unwrap().applied);
+    let batch = numbered(BatchRequest { operations, atomic: true, ..BatchRequest::default() }, 0);
+    assert_eq!(BatchRequest::response(it.replica.run(1, batch.clone())).unwrap().last_failure(), None);
     assert_eq!(
         BatchRequest::response(it.replica.run(1, batch)).unwrap_err().reason(),
         Reason::OutcomeUnknown

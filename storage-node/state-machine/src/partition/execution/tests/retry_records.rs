@@ -14,21 +14,19 @@ fn request_id(number: u32) -> Retry {
     Retry { of_request_id: true, ..client(number) }
 }
 
-fn command(line: &str, retry: Retry) -> OperationKind {
-    ExecuteRequest { retry: Some(retry), ..request(line) }.into()
+fn command(line: &str, retry: Retry) -> PartitionRequest {
+    with_retry(request(line), retry)
 }
 
 impl Leader {
     /// The replies, or the reason of the failure.
-    fn send(&mut self, operation: OperationKind) -> Result<String, Reason> {
+    fn send(&mut self, operation: PartitionRequest) -> Result<String, Reason> {
         let mut entry = self.evaluate_operations([operation]);
         assert!(matches!(self.apply(&entry), CommandResult::EffectsApplied(_)));
         self.evaluator.reset();
-        match entry.responses.remove(0).unwrap().result.unwrap() {
-            ResultKind::Failure(failure) => Err(failure.reason()),
-            ResultKind::Execute(response) => Ok(text(&response)),
-            _ => Ok(String::new()),
-        }
+        let response =
+            entry.responses.remove(0).unwrap().into_outcome().map_err(|failure| failure.reason())?;
+        Ok(response.execute().map(text).unwrap_or_default())
     }
 
     fn increment(&mut self, retry: Retry) -> Result<String, Reason> {
@@ -73,6 +71,18 @@ fn a_request_id_in_flight_is_applied_once() {
 }
 
 #[test]
+fn a_large_response_to_a_write_with_a_request_id_is_replayed() {
+    let mut it = leader();
+    let element = "x".repeat(2 << 20);
+    it.run(&format!("RPUSH l {element} second"));
+    for _ in 0..2 {
+        assert_eq!(it.send(command("LPOP l", request_id(1))), Ok(format!("${} {element}", element.len())));
+        it.replica.reload();
+    }
+    assert_eq!(it.run("LLEN l"), ":1");
+}
+
+#[test]
 fn a_user_above_its_share_is_refused_and_nothing_is_forgotten() {
     for retry in [request_id, client] {
         let mut it = leader();
@@ -96,13 +106,13 @@ fn a_reader_stores_no_retry_record() {
     let mut it = leader();
     let records = it.replica.records().len();
     for retry in [request_id(1), Retry { attempt: 1, ..client(1) }] {
-        let compares = vec![Compare { key: "k".into(), that: Some(That::Absent(true)) }];
-        it.send(TxnRequest { compares, retry: Some(retry.clone()), ..TxnRequest::default() }.into()).unwrap();
-        let mut read = ExecuteRequest { retry: Some(retry), ..request("GET k") };
+        let compares = vec![Compare { key: "k".into(), that: Some(That::Exists(false)) }];
+        it.send(with_retry(TxnRequest { compares, ..TxnRequest::default() }, retry.clone())).unwrap();
+        let mut read = request("GET k");
         let environment = read.environment.as_mut().unwrap();
         environment.user = "reader".to_owned();
         environment.readable = vec!["k".into()];
-        assert_eq!(it.send(read.into()).unwrap(), "$-1");
+        assert_eq!(it.send(with_retry(read, retry)).unwrap(), "$-1");
     }
     assert_eq!(it.replica.records().len(), records);
 }

@@ -1,6 +1,5 @@
 //! The stored data follows the live data, and does not grow without space.
 
-use proto::ResultKind;
 use proto::v1::{GetRequest, HistorySettings, Reason};
 
 use super::*;
@@ -72,7 +71,7 @@ fn a_critically_full_disk_takes_only_deletes() {
     assert_eq!(it.run("DEL b list; EXISTS a; TTL a"), ":2 :1 :-1");
     let touch = GetRequest { key: "read".into(), touch_ms: 5_000, ..GetRequest::default() };
     let entry = it.evaluate_operations([touch.into()]);
-    let read = &entry.responses[0].as_ref().unwrap().result;
+    let read = entry.responses[0].as_ref().unwrap().result();
     assert!(matches!(read, Some(ResultKind::Get(_))), "{read:?}");
     it.apply(&entry);
     let history = Some(HistorySettings { before: true, ..HistorySettings::default() });

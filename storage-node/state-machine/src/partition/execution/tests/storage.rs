@@ -7,7 +7,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use prost::Message;
-use proto::v1::{BuildIndex, HistorySettings, IndexType, Reorder, ScanPageRequest};
+use proto::internal::{BuildIndex, Reorder, ScanPageRequest};
+use proto::v1::{HistorySettings, IndexType};
 
 use super::*;
 use crate::partition::ItemOrder;
@@ -69,9 +70,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// With continuous backup, all tree nodes are logged as a whole.
-fn settings(version: u64, backup: bool) -> TableSettings {
+fn settings(version: u64, backup: bool) -> PartitionSettings {
     let history = Some(HistorySettings { backup, ..HistorySettings::default() });
-    TableSettings { version, unwatched: true, history, ..TableSettings::default() }
+    let table = TableSettings { version, history, ..TableSettings::default() };
+    PartitionSettings { unwatched: true, ..table.into() }
 }
 
 impl Leader {
@@ -97,7 +99,7 @@ impl Leader {
     /// Returns the replies. The reference stays stored by bucket.
     fn take(&mut self, step: &Step, is_reference: bool) -> Vec<String> {
         self.now_ms += 7;
-        self.command(LogCommand::Digest(proto::v1::Digest::default()));
+        self.command(LogCommand::Digest(proto::internal::Digest::default()));
         match step {
             Step::Entries(entries) => {
                 self.evaluator.reset();
@@ -118,7 +120,7 @@ impl Leader {
             }
             Step::Reorder(single_order, steps) => self.reorder(*single_order && !is_reference, *steps),
             Step::Clear => drop(
-                self.replica.run(self.now_ms, ClearRequest { last_bucket: 3, ..ClearRequest::default() }),
+                self.replica.call(self.now_ms, ClearRequest { last_bucket: 3, ..ClearRequest::default() }),
             ),
             Step::Expire => drop(self.replica.expire(self.now_ms)),
             Step::CreateIndex => {
@@ -129,8 +131,9 @@ impl Leader {
                     r#type: IndexType::String.into(),
                     ..IndexSettings::default()
                 };
-                let settings = Some(TableSettings { indexes: vec![index], ..settings(2, is_reference) });
-                self.command(LogCommand::Configure(Configure { settings }));
+                let mut settings = settings(2, is_reference);
+                settings.table.as_mut().unwrap().indexes = vec![index];
+                self.command(LogCommand::Configure(Configure { settings: Some(settings) }));
             }
             Step::BuildIndex => self.build_index(2),
             Step::RestartFollower => {}
@@ -198,8 +201,8 @@ fn a_single_order_has_all_items_in_one_bucket_and_is_cleared_as_a_whole() {
     it.reorder(true, 10);
     assert!(it.replica.partition().descriptor.layout.is(ItemOrder::Single));
     assert!(it.data().keys().all(|key| keys::split(key).unwrap().1 == Bucket(0)));
-    let cleared = it.replica.run(1, ClearRequest { last_bucket: 2, ..ClearRequest::default() });
-    assert!(matches!(cleared, ResultKind::Failure(_)), "{cleared:?}");
+    let cleared = it.replica.call(1, ClearRequest { last_bucket: 2, ..ClearRequest::default() });
+    assert!(cleared.is_err(), "{cleared:?}");
     assert_eq!(it.run("EXISTS a b c d"), ":4");
 }
 

@@ -1,14 +1,13 @@
 //! Native operations, Redis commands and expiry on the same draft.
 
 use proptest::prelude::*;
-use proto::TypedOperation;
 use proto::v1::{ModifyRequest, Reason, modify_request::Change};
 
 use super::*;
 use crate::partition::expiry::is_exact;
 
-fn add(key: &'static str, retry: Option<Retry>) -> OperationKind {
-    ModifyRequest { key: key.into(), change: Some(Change::Add(1)), retry, ..ModifyRequest::default() }.into()
+fn add(key: &'static str) -> PartitionRequest {
+    ModifyRequest { key: key.into(), change: Some(Change::Add(1)), ..ModifyRequest::default() }.into()
 }
 
 fn numbers(entry: EvaluatedEntry) -> Vec<Result<i64, Reason>> {
@@ -21,7 +20,7 @@ fn native_writes_and_expiry_do_not_interrupt_the_entries_in_flight() {
     let mut it = leader();
     it.run("SET old 1 PX 5");
     it.now_ms = 10;
-    let mut entries = vec![it.evaluate(&[request("INCR n")]), it.evaluate_operations([add("n", None)])];
+    let mut entries = vec![it.evaluate(&[request("INCR n")]), it.evaluate_operations([add("n")])];
     let expiry = [WriteRequest::Expire(vec!["old".into(), "n".into()])];
     entries.push(it.replica.partition().evaluate(&mut it.evaluator, &expiry, 10, it.replica.engine(), None));
     entries.push(it.evaluate(&[request("INCR n")]));
@@ -42,7 +41,7 @@ fn a_duplicate_of_a_write_in_flight_gets_its_response_and_delays_no_other() {
         lowest_unacknowledged: 4,
         ..Retry::default()
     };
-    let write = |retry| add("n", Some(retry));
+    let write = |retry| with_retry(add("n"), retry);
     let entries = [
         it.evaluate_operations([write(first.clone()), write(first.clone())]),
         it.evaluate_operations([

@@ -1,5 +1,6 @@
+use proto::internal::{Configure, EnableHistory, TrimHistory};
 use proto::v1::history_settings::Keep;
-use proto::v1::{Configure, CopyRequest, EnableHistory, HistorySettings, TrimHistory};
+use proto::v1::{CopyRequest, HistorySettings, TableSettings};
 
 use super::*;
 use crate::partition::history::{Retention, trim_revision, trim_saved};
@@ -10,7 +11,7 @@ use crate::watch::resume_token::RangePosition;
 fn configure(version: u64, keep: Keep, before: bool) -> Proposal {
     let history = HistorySettings { keep: keep.into(), before, ..HistorySettings::default() };
     let settings = TableSettings { version, history: Some(history), ..TableSettings::default() };
-    command::Command::Configure(Configure { settings: Some(settings) }).into()
+    command::Command::Configure(Configure { settings: Some(settings.into()) }).into()
 }
 
 fn trim(up_to: u64) -> Proposal {
@@ -73,8 +74,8 @@ fn every_change_is_kept_once_in_order_and_with_the_previous_item() {
     it.run(3, PutRequest { ttl_ms: 10, ..put("short", "4") });
     it.expire(13);
     let from = |from: &'static str, to: &'static str| CopyRequest {
-        from: from.into(),
-        to: to.into(),
+        source: from.into(),
+        destination: to.into(),
         remove_source: true,
         ..CopyRequest::default()
     };

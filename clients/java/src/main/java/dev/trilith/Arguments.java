@@ -4,7 +4,6 @@ import com.google.protobuf.ByteString;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
-import trilith.v1.Kv;
 
 /** Converts the arguments of calls, and rejects those that a request cannot represent. */
 final class Arguments {
@@ -46,8 +45,8 @@ final class Arguments {
     }
 
     /** The condition among the options of a write. */
-    static Optional<Kv.Condition> condition(PutOption[] options) {
-        Kv.Condition found = null;
+    static Optional<dev.trilith.v1.Condition> condition(PutOption[] options) {
+        dev.trilith.v1.Condition found = null;
         for (PutOption option : options) {
             if (Objects.requireNonNull(option) instanceof Condition condition) {
                 if (found != null) {

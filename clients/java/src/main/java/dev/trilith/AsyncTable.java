@@ -2,6 +2,18 @@ package dev.trilith;
 
 import com.google.protobuf.ByteString;
 import dev.trilith.RetryPolicy.Effect;
+import dev.trilith.v1.AdminGrpc;
+import dev.trilith.v1.AlterTableRequest;
+import dev.trilith.v1.CommandRequest;
+import dev.trilith.v1.DeleteRequest;
+import dev.trilith.v1.ExistsRequest;
+import dev.trilith.v1.ExistsResponse;
+import dev.trilith.v1.KVGrpc;
+import dev.trilith.v1.ModifyRequest;
+import dev.trilith.v1.ModifyResponse;
+import dev.trilith.v1.PutRequest;
+import dev.trilith.v1.QueryResponse;
+import dev.trilith.v1.Sequence;
 import io.grpc.MethodDescriptor;
 import java.time.Duration;
 import java.util.List;
@@ -11,10 +23,7 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
 import java.util.function.Function;
-import trilith.v1.AdminGrpc;
-import trilith.v1.AdminOuterClass.AlterTableRequest;
-import trilith.v1.KVGrpc;
-import trilith.v1.Kv;
+import java.util.function.LongFunction;
 
 /**
  * The keys of a table, with calls that return futures. A future fails with a {@link TrilithException}.
@@ -127,30 +136,29 @@ public final class AsyncTable {
     }
 
     /** Runs many independent operations. See {@link Table#batch}. */
-    public CompletableFuture<BatchResult> batch(List<Operation> operations) {
+    public CompletableFuture<List<OperationResult>> batch(List<Operation> operations) {
         return new Batch(this, operations).run();
     }
 
     /** Runs all operations or none. See {@link Table#batchAtomic}. */
-    public CompletableFuture<BatchResult> batchAtomic(List<Operation> operations) {
+    public CompletableFuture<List<OperationResult>> batchAtomic(List<Operation> operations) {
         List<Operation> sent = List.copyOf(operations);
-        List<Kv.Operation> messages = sent.stream().map(operation -> operation.message).toList();
-        if (messages.stream().anyMatch(Kv.Operation::hasTxn)) {
+        List<dev.trilith.v1.Operation> messages = sent.stream().map(operation -> operation.message).toList();
+        if (messages.stream().anyMatch(dev.trilith.v1.Operation::hasTxn)) {
             throw new TrilithException.InvalidArgument(
                     "an add with a TTL cannot be in an atomic batch: use a transaction");
         }
         return call(sent.isEmpty() ? null : sent.get(0).key, Effect.of(Batch.isWrite(sent)),
                 KVGrpc.getBatchMethod(),
-                retry -> Batch.request(name, sent, true, retry),
-                response -> new BatchResult(
-                        response.getApplied(), OperationResult.of(messages, response.getResultsList())));
+                sequence -> Batch.request(name, sent, true, sequence),
+                response -> OperationResult.of(messages, response.getResultsList()));
     }
 
     /** Runs a transaction. See {@link Table#txn}. */
     public CompletableFuture<TxnResult> txn(Txn txn) {
         var request = txn.request().setTable(name);
         return call(txn.key(), Effect.of(txn.isWrite()), KVGrpc.getTxnMethod(),
-                retry -> retry == null ? request.build() : request.setRetry(retry).build(),
+                sequence -> sequence == null ? request.build() : request.setSequence(sequence).build(),
                 response -> new TxnResult(response.getSucceeded(), OperationResult.of(
                         response.getSucceeded() ? request.getThenList() : request.getOtherwiseList(),
                         response.getResultsList())));
@@ -158,7 +166,7 @@ public final class AsyncTable {
 
     /** Runs a Redis command. See {@link Table#command}. */
     public CompletableFuture<Reply> command(String command, Object... arguments) {
-        var request = Kv.CommandRequest.newBuilder().setTable(name).addArguments(Arguments.utf8(command));
+        var request = CommandRequest.newBuilder().setTable(name).addArguments(Arguments.utf8(command));
         for (Object argument : arguments) {
             request.addArguments(Arguments.commandArgument(argument));
         }
@@ -167,7 +175,7 @@ public final class AsyncTable {
         ByteString key = position < request.getArgumentsCount() ? request.getArguments(position) : null;
         // The client does not know which commands write.
         return call(key, Effect.SEQUENCED, KVGrpc.getCommandMethod(),
-                retry -> request.setRetry(retry).build(), Reply::of);
+                sequence -> request.setSequence(sequence).build(), Reply::of);
     }
 
     /** Reads items in key order, page by page. */
@@ -179,7 +187,7 @@ public final class AsyncTable {
     public CompletableFuture<Page> scanPage(ScanOptions options) {
         var request = options.request.clone().setTable(name).build();
         return call(null, Effect.READ_ONLY, KVGrpc.getScanMethod(),
-                retry -> request, response -> Page.of(response.getItemsList(), response.getCursor()));
+                sequence -> request, response -> Page.of(response.getItemsList(), response.getCursor()));
     }
 
     /** Reads the items that an index selects, in index order and page by page. */
@@ -191,7 +199,7 @@ public final class AsyncTable {
     public CompletableFuture<Page> queryPage(String index, QueryOptions options) {
         var request = options.request.clone().setTable(name).setIndex(index).build();
         return call(null, Effect.READ_ONLY, KVGrpc.getQueryMethod(),
-                retry -> request, response -> Page.of(response.getItemsList(), response.getCursor()));
+                sequence -> request, response -> Page.of(response.getItemsList(), response.getCursor()));
     }
 
     /** Counts the items that an index selects. See {@link Table#count}. */
@@ -201,7 +209,7 @@ public final class AsyncTable {
             throw new TrilithException.InvalidArgument("a count has no limit and no cursor");
         }
         return call(null, Effect.READ_ONLY, KVGrpc.getQueryMethod(),
-                retry -> request, Kv.QueryResponse::getCount);
+                sequence -> request, QueryResponse::getCount);
     }
 
     /** Starts a watch. See {@link Table#watch}. */
@@ -211,24 +219,25 @@ public final class AsyncTable {
 
     /** Acquires a lock. See {@link Table#lock(String, LockOption...)}. */
     public CompletableFuture<Lock> lock(String key, LockOption... options) {
-        return LockAcquisition.lock(this, LockOption.request(Arguments.utf8(key), ByteString.EMPTY, options));
+        return LockAcquisition.lock(
+                this, LockOption.request(Arguments.utf8(key), LockOption.DEFAULT_VALUE, options));
     }
 
     /** Acquires a lock. See {@link Table#lock(String, LockOption...)}. */
     public CompletableFuture<Lock> lock(byte[] key, LockOption... options) {
         return LockAcquisition.lock(
-                this, LockOption.request(ByteString.copyFrom(key), ByteString.EMPTY, options));
+                this, LockOption.request(ByteString.copyFrom(key), LockOption.DEFAULT_VALUE, options));
     }
 
     /** Tries to acquire a lock. See {@link Table#tryLock(String, Duration, LockOption...)}. */
     public CompletableFuture<Optional<Lock>> tryLock(String key, Duration wait, LockOption... options) {
-        var request = LockOption.request(Arguments.utf8(key), ByteString.EMPTY, options);
+        var request = LockOption.request(Arguments.utf8(key), LockOption.DEFAULT_VALUE, options);
         return LockAcquisition.tryLock(this, request, wait);
     }
 
     /** Tries to acquire a lock. See {@link Table#tryLock(String, Duration, LockOption...)}. */
     public CompletableFuture<Optional<Lock>> tryLock(byte[] key, Duration wait, LockOption... options) {
-        var request = LockOption.request(ByteString.copyFrom(key), ByteString.EMPTY, options);
+        var request = LockOption.request(ByteString.copyFrom(key), LockOption.DEFAULT_VALUE, options);
         return LockAcquisition.tryLock(this, request, wait);
     }
 
@@ -285,21 +294,23 @@ public final class AsyncTable {
         return error instanceof CompletionException && error.getCause() != null ? error.getCause() : error;
     }
 
-    CompletableFuture<WriteResult> put(Kv.PutRequest.Builder request) {
-        return call(request.getKey(), Effect.SEQUENCED, KVGrpc.getPutMethod(),
-                retry -> request.setTable(name).setRetry(retry).build(), WriteResult::of);
+    CompletableFuture<WriteResult> put(PutRequest.Builder request) {
+        return write(request.getKey(), KVGrpc.getPutMethod(),
+                sequence -> request.setTable(name).setSequence(sequence).build(),
+                WriteResult::of, WriteResult::notApplied);
     }
 
-    <T> CompletableFuture<T> delete(
-            Kv.DeleteRequest.Builder request, Function<Kv.DeleteResponse, T> convert) {
-        return call(request.getKey(), Effect.SEQUENCED, KVGrpc.getDeleteMethod(),
-                retry -> request.setTable(name).setRetry(retry).build(), convert);
+    <T> CompletableFuture<T> delete(DeleteRequest.Builder request, Function<DeleteResult, T> convert) {
+        return write(request.getKey(), KVGrpc.getDeleteMethod(),
+                sequence -> request.setTable(name).setSequence(sequence).build(),
+                convert.compose(DeleteResult::of),
+                version -> convert.apply(DeleteResult.notApplied(version)));
     }
 
     <T> CompletableFuture<T> modify(
-            Kv.ModifyRequest.Builder request, Function<Kv.ModifyResponse, T> convert) {
-        return call(request.getKey(), Effect.SEQUENCED, KVGrpc.getModifyMethod(),
-                retry -> request.setTable(name).setRetry(retry).build(), convert);
+            ModifyRequest.Builder request, Function<ModifyResponse, T> convert, LongFunction<T> notApplied) {
+        return write(request.getKey(), KVGrpc.getModifyMethod(),
+                sequence -> request.setTable(name).setSequence(sequence).build(), convert, notApplied);
     }
 
     /** A call for the leader of a key, or for any node if the key is null. */
@@ -307,15 +318,43 @@ public final class AsyncTable {
             ByteString key,
             Effect effect,
             MethodDescriptor<Q, R> method,
-            Function<Kv.Retry, Q> request,
+            Function<Sequence, Q> request,
             Function<R, T> convert) {
+        return call(key, effect, method, request, convert, error -> Optional.empty());
+    }
+
+    /** A call for which some errors are results. {@code recover} returns nothing for the others. */
+    <Q, R, T> CompletableFuture<T> call(
+            ByteString key,
+            Effect effect,
+            MethodDescriptor<Q, R> method,
+            Function<Sequence, Q> request,
+            Function<R, T> convert,
+            Function<Throwable, Optional<T>> recover) {
         var attempts = new Attempts(this, key, effect, deadline);
-        return deliver(attempts.run(method, request).thenApply(convert), attempts::end);
+        var result = attempts.run(method, request).thenApply(convert).exceptionally(error -> {
+            Throwable cause = causeOf(error);
+            return recover.apply(cause).orElseThrow(() -> new CompletionException(cause));
+        });
+        return deliver(result, attempts::end);
+    }
+
+    /** A write of one key. If its condition does not hold, {@code notApplied} gets the current version. */
+    private <Q, R, T> CompletableFuture<T> write(
+            ByteString key,
+            MethodDescriptor<Q, R> method,
+            Function<Sequence, Q> request,
+            Function<R, T> convert,
+            LongFunction<T> notApplied) {
+        return call(key, Effect.SEQUENCED, method, request, convert,
+                error -> error instanceof TrilithException.ConditionNotMet unmet
+                        ? Optional.of(notApplied.apply(unmet.currentVersion))
+                        : Optional.empty());
     }
 
     private CompletableFuture<Optional<Item>> get(ByteString key, GetOption... options) {
         var request = Operation.getRequest(key, options).setTable(name).build();
-        return call(key, Effect.READ_ONLY, KVGrpc.getGetMethod(), retry -> request, Item::of);
+        return call(key, Effect.READ_ONLY, KVGrpc.getGetMethod(), sequence -> request, Item::of);
     }
 
     private CompletableFuture<WriteResult> put(ByteString key, ByteString value, PutOption... options) {
@@ -323,30 +362,31 @@ public final class AsyncTable {
     }
 
     private CompletableFuture<DeleteResult> delete(ByteString key, Condition... conditions) {
-        return delete(Operation.deleteRequest(key, conditions), DeleteResult::of);
+        return delete(Operation.deleteRequest(key, conditions), Function.identity());
     }
 
     private CompletableFuture<Boolean> exists(ByteString key) {
-        var request = Kv.ExistsRequest.newBuilder().setTable(name).setKey(key).build();
+        var request = ExistsRequest.newBuilder().setTable(name).setKey(key).build();
         return call(key, Effect.READ_ONLY, KVGrpc.getExistsMethod(),
-                retry -> request, Kv.ExistsResponse::getExists);
+                sequence -> request, ExistsResponse::getExists);
     }
 
     private CompletableFuture<AddResult> add(Operation add) {
         if (add.message.hasModify()) {
-            return modify(add.message.getModify().toBuilder(), AddResult::of);
+            return modify(add.message.getModify().toBuilder(), AddResult::of, AddResult::notApplied);
         }
         var request = add.message.getTxn().toBuilder().setTable(name);
         return call(add.key, Effect.SEQUENCED, KVGrpc.getTxnMethod(),
-                retry -> request.setRetry(retry).build(), response -> AddResult.of(request, response));
+                sequence -> request.setSequence(sequence).build(),
+                response -> AddResult.of(request, response));
     }
 
     private CompletableFuture<WriteResult> patch(Operation patch) {
-        return modify(patch.message.getModify().toBuilder(), WriteResult::of);
+        return modify(patch.message.getModify().toBuilder(), WriteResult::of, WriteResult::notApplied);
     }
 
     private CompletableFuture<Void> alter(Effect effect, AlterTableRequest.Builder request) {
         return call(null, effect, AdminGrpc.getAlterTableMethod(),
-                retry -> request.setName(name).build(), response -> null);
+                sequence -> request.setName(name).build(), response -> null);
     }
 }

@@ -5,6 +5,7 @@ import dev.trilith.RetryPolicy.Decision;
 import dev.trilith.RetryPolicy.Effect;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.History;
+import dev.trilith.v1.Sequence;
 import io.grpc.MethodDescriptor;
 import java.time.Duration;
 import java.util.concurrent.CancellationException;
@@ -12,7 +13,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
-import trilith.v1.Kv;
 
 /** The attempts of one call, from the first one to the result. Does what {@link RetryPolicy} decides. */
 final class Attempts {
@@ -83,7 +83,7 @@ final class Attempts {
     }
 
     /** Runs a call until it has its first response. {@code request} gets null unless it is sequenced. */
-    <Q, R> CompletableFuture<R> run(MethodDescriptor<Q, R> method, Function<Kv.Retry, Q> request) {
+    <Q, R> CompletableFuture<R> run(MethodDescriptor<Q, R> method, Function<Sequence, Q> request) {
         Attempt<Q, R> attempt;
         Throttle admitted = null;
         try {
@@ -133,17 +133,17 @@ final class Attempts {
     }
 
     private <Q, R> Attempt<Q, R> start(
-            String node, MethodDescriptor<Q, R> method, Function<Kv.Retry, Q> request, long timeoutMillis) {
+            String node, MethodDescriptor<Q, R> method, Function<Sequence, Q> request, long timeoutMillis) {
         if (isCancelled) {
             throw new CancellationException();
         }
         attemptStarted = System.nanoTime();
-        Kv.Retry retry = null;
+        Sequence sequence = null;
         if (ticket != null) {
             long age = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - started);
-            retry = cluster.sequences.retry(ticket, history.ambiguous(), age);
+            sequence = cluster.sequences.sequence(ticket, history.ambiguous(), age);
         }
-        Attempt<Q, R> attempt = cluster.send(node, method, request.apply(retry), timeoutMillis);
+        Attempt<Q, R> attempt = cluster.send(node, method, request.apply(sequence), timeoutMillis);
         current = attempt;
         if (isCancelled) {
             attempt.cancel();

@@ -6,6 +6,11 @@ import dev.trilith.RetryPolicy.Effect;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.FailureKind;
 import dev.trilith.RetryPolicy.History;
+import dev.trilith.v1.BatchRequest;
+import dev.trilith.v1.ErrorDetail;
+import dev.trilith.v1.KVGrpc;
+import dev.trilith.v1.Result;
+import dev.trilith.v1.Sequence;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
@@ -14,14 +19,15 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
-import trilith.v1.KVGrpc;
-import trilith.v1.Kv;
 
 /**
  * A batch of independent operations. It may have any length: it is sent in several requests, one after
  * another, and operations that were certainly not done are sent again.
  */
 final class Batch {
+    /** The limit on the reads of a batch or transaction: the highest that nodes allow. */
+    static final int MAX_READ_BYTES = 16 << 20;
+
     private static final int MAX_OPERATIONS = 1000;
     /** Well below the limit of the nodes, so that one request does not delay others for long. */
     private static final int MAX_BYTES = 4 << 20;
@@ -49,9 +55,9 @@ final class Batch {
         orderedKeys = orderedKeys(operations);
     }
 
-    CompletableFuture<BatchResult> run() {
+    CompletableFuture<List<OperationResult>> run() {
         var done = run(IntStream.range(0, results.length).boxed().toList(), 1);
-        return table.deliver(done.thenApply(ignored -> new BatchResult(true, List.of(results))), this::end);
+        return table.deliver(done.thenApply(ignored -> List.of(results)), this::end);
     }
 
     private void end(boolean isCancelled) {
@@ -97,7 +103,8 @@ final class Batch {
         List<Operation> sent = part.stream().map(operations::get).toList();
         var attempts = new Attempts(table, sent.get(0).key, Effect.of(isWrite(sent)), remaining(), sent.size());
         current = attempts;
-        var call = attempts.run(KVGrpc.getBatchMethod(), retry -> request(table.name, sent, false, retry));
+        var call = attempts.run(
+                KVGrpc.getBatchMethod(), sequence -> request(table.name, sent, false, sequence));
         return call.handle((response, error) -> {
             attempts.end(false);
             if (error == null && response.getResultsCount() != sent.size()) {
@@ -114,22 +121,22 @@ final class Batch {
     }
 
     private OperationResult result(
-            int index, Kv.Result result, History history, int round, Repetition again) {
+            int index, Result result, History history, int round, Repetition again) {
         Operation operation = operations.get(index);
         boolean isOrdered = orderedKeys.contains(operation.key);
         if (isOrdered && !operation.isWrite() && history.ambiguous() > 0) {
             return OperationResult.failed(new TrilithException.Unavailable(
                     "the key could only be read after a later write of the batch may have been applied"));
         }
-        if (!result.hasFailure()) {
+        if (!OperationResult.isError(result)) {
             return OperationResult.of(operation.message, result);
         }
         var failure = new Failure(FailureKind.REJECTED, result.getFailure());
         History own = history.with(failure);
         Effect effect = Effect.of(operation.isWrite());
         Decision decision = RetryPolicy.decide(effect, own, failure);
-        Kv.ErrorDetail detail = failure.error().getDetail();
-        boolean isLeftOut = detail.getOverLimit().getWhat() == Kv.Limit.LIMIT_READ_BYTES;
+        ErrorDetail detail = failure.error().getDetail();
+        boolean isLeftOut = detail.getOverLimit().getWhat() == dev.trilith.v1.Limit.LIMIT_READ_BYTES;
         boolean mayWork = isLeftOut || (decision.error() == null && failure.reason() != Reason.UNKNOWN_TABLE);
         if (mayWork && !isOrdered && (own.ambiguous() == 0 || !operation.isWrite())) {
             long backoff = Attempts.backoffMillis(round);
@@ -148,12 +155,13 @@ final class Batch {
         return operations.stream().anyMatch(Operation::isWrite);
     }
 
-    static Kv.BatchRequest request(
-            String table, List<Operation> operations, boolean isAtomic, Kv.Retry retry) {
-        var request = Kv.BatchRequest.newBuilder().setTable(table).setAtomic(isAtomic);
+    static BatchRequest request(
+            String table, List<Operation> operations, boolean isAtomic, Sequence sequence) {
+        var request = BatchRequest.newBuilder().setTable(table).setAtomic(isAtomic)
+                .setMaxReadBytes(MAX_READ_BYTES);
         operations.forEach(operation -> request.addOperations(operation.message));
-        if (retry != null) {
-            request.setRetry(retry);
+        if (sequence != null) {
+            request.setSequence(sequence);
         }
         return request.build();
     }

@@ -3,6 +3,9 @@ package dev.trilith;
 import com.google.protobuf.ByteString;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.FailureKind;
+import dev.trilith.v1.AdminGrpc;
+import dev.trilith.v1.MapRequest;
+import dev.trilith.v1.MapResponse;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import java.util.ArrayList;
@@ -11,9 +14,6 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
-import trilith.v1.AdminGrpc;
-import trilith.v1.AdminOuterClass.MapRequest;
-import trilith.v1.AdminOuterClass.MapResponse;
 
 /** The state that all tables of one client share. */
 final class Cluster {

@@ -1,12 +1,13 @@
 package dev.trilith;
 
-import trilith.v1.Kv;
-
-/** The condition of a write. If it does not hold, nothing is written, and the result says so. */
+/**
+ * The condition of a write. If it does not hold, nothing is written, and the result says so. In a
+ * transaction or an atomic batch it is a {@link TrilithException.ConditionNotMet}.
+ */
 public final class Condition extends PutOption {
-    final Kv.Condition message;
+    final dev.trilith.v1.Condition message;
 
-    private Condition(Kv.Condition.Builder condition) {
+    private Condition(dev.trilith.v1.Condition.Builder condition) {
         // All writes get their condition from Arguments.condition.
         super(request -> {});
         this.message = condition.build();
@@ -14,16 +15,16 @@ public final class Condition extends PutOption {
 
     /** The key must not exist. */
     public static Condition absent() {
-        return new Condition(Kv.Condition.newBuilder().setAbsent(true));
+        return new Condition(dev.trilith.v1.Condition.newBuilder().setExists(false));
     }
 
     /** The key must exist. */
     public static Condition exists() {
-        return new Condition(Kv.Condition.newBuilder().setExists(true));
+        return new Condition(dev.trilith.v1.Condition.newBuilder().setExists(true));
     }
 
-    /** The key must have this version. */
+    /** The key must have this version. 0: it must not exist. */
     public static Condition version(long version) {
-        return new Condition(Kv.Condition.newBuilder().setVersion(version));
+        return new Condition(dev.trilith.v1.Condition.newBuilder().setVersion(version));
     }
 }

@@ -1,6 +1,6 @@
 package dev.trilith;
 
-import trilith.v1.Kv;
+import dev.trilith.v1.ContentKind;
 
 /**
  * What an item contains. The kinds after {@link #JSON} are collections: their value is empty, and only
@@ -24,8 +24,10 @@ public enum Content {
     /** A stream. */
     STREAM;
 
-    static Content of(Kv.ContentKind kind) {
+    static Content of(ContentKind kind) {
         // A newer node may know more kinds.
-        return kind == Kv.ContentKind.UNRECOGNIZED ? BYTES : valueOf(kind.name());
+        return kind == ContentKind.UNRECOGNIZED
+                ? BYTES
+                : valueOf(kind.name().substring("CONTENT_KIND_".length()));
     }
 }

@@ -1,6 +1,6 @@
 package dev.trilith;
 
-import trilith.v1.Kv;
+import dev.trilith.v1.DeleteResponse;
 
 /**
  * The result of a delete.
@@ -9,7 +9,11 @@ import trilith.v1.Kv;
  * @param version if the condition did not hold: the current version (0: there is no such key)
  */
 public record DeleteResult(boolean deleted, long version) {
-    static DeleteResult of(Kv.DeleteResponse response) {
-        return new DeleteResult(response.getDeleted(), response.getVersion());
+    static DeleteResult of(DeleteResponse response) {
+        return new DeleteResult(response.getDeleted(), 0);
+    }
+
+    static DeleteResult notApplied(long currentVersion) {
+        return new DeleteResult(false, currentVersion);
     }
 }

@@ -2,11 +2,11 @@ package dev.trilith;
 
 import com.google.protobuf.ByteString;
 import dev.trilith.RetryPolicy.Effect;
+import dev.trilith.v1.KVGrpc;
+import dev.trilith.v1.PutRequest;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import trilith.v1.KVGrpc;
-import trilith.v1.Kv;
 
 /**
  * An election. The leader is the holder of a {@link Lock}, and resigns by releasing it. The value of a
@@ -51,7 +51,7 @@ public final class Election {
     public CompletableFuture<Optional<Leader>> leaderAsync() {
         var request = Operation.getRequest(key).setTable(table.name).build();
         return table.call(key, Effect.READ_ONLY, KVGrpc.getGetMethod(),
-                retry -> request, response -> Item.of(response).map(Leader::of));
+                sequence -> request, response -> Item.of(response).map(Leader::of));
     }
 
     /** Returns the current leader or none, and then each change. The deadline applies to each outage. */
@@ -59,7 +59,7 @@ public final class Election {
         return new LeaderWatch(table, key);
     }
 
-    private Kv.PutRequest.Builder request(String value, LockOption... options) {
+    private PutRequest.Builder request(String value, LockOption... options) {
         return LockOption.request(key, Arguments.utf8(value), options);
     }
 }

@@ -2,7 +2,6 @@ package dev.trilith;
 
 import java.nio.charset.StandardCharsets;
 import java.util.Optional;
-import trilith.v1.Kv;
 
 /**
  * A change of a key, or of all keys in a range of slots.
@@ -35,11 +34,11 @@ public record Event(
         ITEM
     }
 
-    static Event of(Kv.Event event) {
+    static Event of(dev.trilith.v1.Event event) {
         Optional<Item> item = event.hasItem() ? Optional.of(Item.of(event.getItem())) : Optional.empty();
         Optional<Item> before =
                 event.hasBefore() ? Optional.of(Item.of(event.getBefore())) : Optional.empty();
-        Kind kind = Kind.valueOf(event.getKind().name());
+        Kind kind = Kind.valueOf(event.getKind().name().substring("KIND_".length()));
         byte[] key = event.getKey().toByteArray();
         return new Event(
                 kind, key, item, before, event.getRevision(), event.getFirstSlot(), event.getLastSlot());

@@ -1,15 +1,15 @@
 package dev.trilith;
 
+import dev.trilith.v1.GetRequest;
 import java.time.Duration;
 import java.util.List;
 import java.util.function.Consumer;
-import trilith.v1.Kv;
 
 /** An option of a get. */
 public final class GetOption {
-    private final Consumer<Kv.GetRequest.Builder> change;
+    private final Consumer<GetRequest.Builder> change;
 
-    private GetOption(Consumer<Kv.GetRequest.Builder> change) {
+    private GetOption(Consumer<GetRequest.Builder> change) {
         this.change = change;
     }
 
@@ -28,7 +28,7 @@ public final class GetOption {
         return new GetOption(request -> request.setTouchMs(Arguments.ttlMillis(ttl)));
     }
 
-    void apply(Kv.GetRequest.Builder request) {
+    void apply(GetRequest.Builder request) {
         change.accept(request);
     }
 }

@@ -1,10 +1,11 @@
 package dev.trilith;
 
-import trilith.v1.Kv;
+import dev.trilith.v1.IndexSettings;
+import dev.trilith.v1.IndexType;
 
 /** The options of a new index. By default it contains strings, which need not be unique. */
 public final class IndexOptions {
-    final Kv.IndexSettings.Builder settings = Kv.IndexSettings.newBuilder();
+    final IndexSettings.Builder settings = IndexSettings.newBuilder();
 
     /** The type of the indexed values. */
     public enum Type {
@@ -20,7 +21,7 @@ public final class IndexOptions {
 
     /** Indexes values of this type. Values of other types are not in the index. */
     public IndexOptions type(Type type) {
-        settings.setType(Kv.IndexType.valueOf(type.name()));
+        settings.setType(IndexType.valueOf("INDEX_TYPE_" + type.name()));
         return this;
     }
 

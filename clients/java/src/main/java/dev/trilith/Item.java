@@ -1,9 +1,9 @@
 package dev.trilith;
 
+import dev.trilith.v1.GetResponse;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Optional;
-import trilith.v1.Kv;
 
 /**
  * A key with its value.
@@ -15,7 +15,7 @@ import trilith.v1.Kv;
  */
 public record Item(
         byte[] key, byte[] value, long version, Content content, Optional<Duration> ttl, long size) {
-    static Item of(Kv.Item item) {
+    static Item of(dev.trilith.v1.Item item) {
         return new Item(
                 item.getKey().toByteArray(),
                 item.getValue().toByteArray(),
@@ -25,7 +25,7 @@ public record Item(
                 item.getSize());
     }
 
-    static Optional<Item> of(Kv.GetResponse response) {
+    static Optional<Item> of(GetResponse response) {
         return response.hasItem() ? Optional.of(of(response.getItem())) : Optional.empty();
     }
 

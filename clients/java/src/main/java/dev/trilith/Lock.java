@@ -1,10 +1,13 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.v1.Compare;
+import dev.trilith.v1.Lifetime;
+import dev.trilith.v1.ModifyRequest;
+import dev.trilith.v1.Renew;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
-import trilith.v1.Kv;
 
 /**
  * A lock that this client has acquired. It is renewed in the background until it is released or lost. It
@@ -30,9 +33,9 @@ public final class Lock implements AutoCloseable {
 
     /** The condition that a holder still has its lock, for {@link Txn#when(Lock.Guard)}. */
     public static final class Guard {
-        final Kv.Compare compare;
+        final Compare compare;
 
-        private Guard(Kv.Compare compare) {
+        private Guard(Compare compare) {
             this.compare = compare;
         }
     }
@@ -74,7 +77,7 @@ public final class Lock implements AutoCloseable {
 
     /** The condition for a transaction that must be applied only while this holder has the lock. */
     public Guard guard() {
-        return new Guard(Kv.Compare.newBuilder().setKey(key).setVersionEquals(token).build());
+        return new Guard(Compare.newBuilder().setKey(key).setVersionEquals(token).build());
     }
 
     /** Stops the renewal and deletes the key. Returns whether this call has deleted it. */
@@ -107,14 +110,14 @@ public final class Lock implements AutoCloseable {
     /** Extends the TTL of a lock. The result is false if its key has another version, or does not exist. */
     static CompletableFuture<Boolean> renew(
             AsyncTable table, ByteString key, long token, Duration ttl, Duration deadline) {
-        var lifetime = Kv.Lifetime.newBuilder().setTtlMs(ttl.toMillis());
-        var request = Kv.ModifyRequest.newBuilder()
+        var lifetime = Lifetime.newBuilder().setTtlMs(ttl.toMillis());
+        var request = ModifyRequest.newBuilder()
                 .setKey(key)
-                .setRenew(Kv.Renew.newBuilder().setLifetime(lifetime).setKeepVersion(true))
+                .setRenew(Renew.newBuilder().setLifetime(lifetime).setKeepVersion(true))
                 .setCondition(Condition.version(token).message);
         // A node that hangs must leave time for another one.
         Duration attemptTimeout = Attempts.min(table.attemptTimeout, ttl.dividedBy(3));
-        return table.direct(deadline, attemptTimeout).modify(request, Kv.ModifyResponse::getApplied);
+        return table.direct(deadline, attemptTimeout).modify(request, response -> true, version -> false);
     }
 
     private CompletableFuture<Boolean> release(AsyncTable caller) {
@@ -122,9 +125,9 @@ public final class Lock implements AutoCloseable {
         if (isReleased || table.cluster.connections.isClosed()) {
             return CompletableFuture.completedFuture(false);
         }
-        return caller.delete(Operation.deleteRequest(key, Condition.version(token)), response -> {
+        return caller.delete(Operation.deleteRequest(key, Condition.version(token)), result -> {
             isReleased = true;
-            return response.getDeleted();
+            return result.deleted();
         });
     }
 

@@ -1,6 +1,10 @@
 package dev.trilith;
 
 import dev.trilith.RetryPolicy.Effect;
+import dev.trilith.v1.ExistsRequest;
+import dev.trilith.v1.ExistsResponse;
+import dev.trilith.v1.KVGrpc;
+import dev.trilith.v1.PutRequest;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CancellationException;
@@ -8,8 +12,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Function;
-import trilith.v1.KVGrpc;
-import trilith.v1.Kv;
 
 /**
  * The wait for a lock. The rules are in {@code clients/contract/README.md}. Each step starts the next one,
@@ -22,7 +24,7 @@ final class LockAcquisition {
     private static final Duration AWAIT_DELETION = Duration.ofMillis(500);
 
     private final AsyncTable table;
-    private final Kv.PutRequest put;
+    private final PutRequest put;
     private final Duration ttl;
     private final long end;
     private final CompletableFuture<Optional<Lock>> result = new CompletableFuture<>();
@@ -31,7 +33,7 @@ final class LockAcquisition {
     /** The number of failures in a row. */
     private int failed;
 
-    private LockAcquisition(AsyncTable table, Kv.PutRequest put, Duration wait) {
+    private LockAcquisition(AsyncTable table, PutRequest put, Duration wait) {
         if (wait.isNegative()) {
             throw new TrilithException.InvalidArgument("the time to wait must not be negative");
         }
@@ -41,12 +43,12 @@ final class LockAcquisition {
         end = System.nanoTime() + Attempts.min(wait, MAX_WAIT).toNanos();
     }
 
-    static CompletableFuture<Lock> lock(AsyncTable table, Kv.PutRequest.Builder put) {
+    static CompletableFuture<Lock> lock(AsyncTable table, PutRequest.Builder put) {
         return new LockAcquisition(table, put.build(), MAX_WAIT).run(Optional::orElseThrow);
     }
 
     static CompletableFuture<Optional<Lock>> tryLock(
-            AsyncTable table, Kv.PutRequest.Builder put, Duration wait) {
+            AsyncTable table, PutRequest.Builder put, Duration wait) {
         return new LockAcquisition(table, put.build(), wait).run(Function.identity());
     }
 
@@ -99,7 +101,7 @@ final class LockAcquisition {
             result.complete(Optional.empty());
             return;
         }
-        var request = Kv.ExistsRequest.newBuilder()
+        var request = ExistsRequest.newBuilder()
                 .setTable(table.name)
                 .setKey(put.getKey())
                 .setAwaitDeletion(true)
@@ -107,7 +109,7 @@ final class LockAcquisition {
         Duration deadline = table.deadline.plus(AWAIT_DELETION);
         var call = table.direct(deadline, table.attemptTimeout.plus(AWAIT_DELETION))
                 .call(put.getKey(), Effect.READ_ONLY, KVGrpc.getExistsMethod(),
-                        retry -> request, Kv.ExistsResponse::getExists);
+                        sequence -> request, ExistsResponse::getExists);
         // The end of the wait cancels the request. A timeout would count as a failure of the node.
         var timer = Attempts.delay(remainingNanos(), TimeUnit.NANOSECONDS);
         timer.thenRun(() -> call.cancel(false));

@@ -1,14 +1,21 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
-import trilith.v1.Kv;
+import dev.trilith.v1.Compare;
+import dev.trilith.v1.ContentKind;
+import dev.trilith.v1.DeleteRequest;
+import dev.trilith.v1.ExistsRequest;
+import dev.trilith.v1.GetRequest;
+import dev.trilith.v1.ModifyRequest;
+import dev.trilith.v1.PutRequest;
+import dev.trilith.v1.TxnRequest;
 
 /** An operation on one key, for batches and transactions. */
 public final class Operation {
     final ByteString key;
-    final Kv.Operation message;
+    final dev.trilith.v1.Operation message;
 
-    private Operation(ByteString key, Kv.Operation.Builder operation) {
+    private Operation(ByteString key, dev.trilith.v1.Operation.Builder operation) {
         this.key = key;
         this.message = operation.build();
     }
@@ -38,18 +45,12 @@ public final class Operation {
         return put(ByteString.copyFrom(key), ByteString.copyFrom(value), options);
     }
 
-    /**
-     * Writes JSON text, with the content type JSON.
-     * The text is not checked, unless the table is JSON only.
-     */
+    /** Writes JSON text, with the content type JSON. The node rejects invalid JSON. */
     public static Operation putJson(String key, String json, PutOption... options) {
         return put(Arguments.utf8(key), Arguments.utf8(json), PutOption.withJson(options));
     }
 
-    /**
-     * Writes JSON text, with the content type JSON.
-     * The text is not checked, unless the table is JSON only.
-     */
+    /** Writes JSON text, with the content type JSON. The node rejects invalid JSON. */
     public static Operation putJson(byte[] key, String json, PutOption... options) {
         return put(ByteString.copyFrom(key), Arguments.utf8(json), PutOption.withJson(options));
     }
@@ -94,16 +95,16 @@ public final class Operation {
         return patch(ByteString.copyFrom(key), patch, conditions);
     }
 
-    static Kv.GetRequest.Builder getRequest(ByteString key, GetOption... options) {
-        var request = Kv.GetRequest.newBuilder().setKey(key);
+    static GetRequest.Builder getRequest(ByteString key, GetOption... options) {
+        var request = GetRequest.newBuilder().setKey(key);
         for (GetOption option : options) {
             option.apply(request);
         }
         return request;
     }
 
-    static Kv.PutRequest.Builder putRequest(ByteString key, ByteString value, PutOption... options) {
-        var request = Kv.PutRequest.newBuilder().setKey(key).setValue(value);
+    static PutRequest.Builder putRequest(ByteString key, ByteString value, PutOption... options) {
+        var request = PutRequest.newBuilder().setKey(key).setValue(value);
         Arguments.condition(options).ifPresent(request::setCondition);
         for (PutOption option : options) {
             option.apply(request);
@@ -111,8 +112,8 @@ public final class Operation {
         return request;
     }
 
-    static Kv.DeleteRequest.Builder deleteRequest(ByteString key, Condition... conditions) {
-        var request = Kv.DeleteRequest.newBuilder().setKey(key);
+    static DeleteRequest.Builder deleteRequest(ByteString key, Condition... conditions) {
+        var request = DeleteRequest.newBuilder().setKey(key);
         Arguments.condition(conditions).ifPresent(request::setCondition);
         return request;
     }
@@ -122,44 +123,47 @@ public final class Operation {
     }
 
     private static Operation get(ByteString key, GetOption... options) {
-        return new Operation(key, Kv.Operation.newBuilder().setGet(getRequest(key, options)));
+        return new Operation(key, dev.trilith.v1.Operation.newBuilder().setGet(getRequest(key, options)));
     }
 
     private static Operation put(ByteString key, ByteString value, PutOption... options) {
-        return new Operation(key, Kv.Operation.newBuilder().setPut(putRequest(key, value, options)));
+        var request = putRequest(key, value, options);
+        return new Operation(key, dev.trilith.v1.Operation.newBuilder().setPut(request));
     }
 
     private static Operation delete(ByteString key, Condition... conditions) {
-        return new Operation(key, Kv.Operation.newBuilder().setDelete(deleteRequest(key, conditions)));
+        var request = deleteRequest(key, conditions);
+        return new Operation(key, dev.trilith.v1.Operation.newBuilder().setDelete(request));
     }
 
     /** An addition with a TTL is a transaction, because the TTL applies only to a new counter. */
     private static Operation add(ByteString key, long by, PutOption... options) {
         var put = putRequest(key, ByteString.copyFromUtf8(Long.toString(by)), options);
-        if (put.getContent() != Kv.ContentKind.BYTES || (put.hasCondition() && put.getTtlMs() > 0)) {
+        boolean hasContent = put.getContent() != ContentKind.CONTENT_KIND_BYTES;
+        if (hasContent || (put.hasCondition() && put.getTtlMs() > 0)) {
             throw new TrilithException.InvalidArgument("the only option of an add is a TTL or a condition");
         }
-        var modify = Kv.ModifyRequest.newBuilder().setKey(key).setAdd(by);
+        var modify = ModifyRequest.newBuilder().setKey(key).setAdd(by);
         Arguments.condition(options).ifPresent(modify::setCondition);
-        var add = Kv.Operation.newBuilder().setModify(modify);
+        var add = dev.trilith.v1.Operation.newBuilder().setModify(modify);
         if (put.getTtlMs() == 0) {
             return new Operation(key, add);
         }
-        return new Operation(key, Kv.Operation.newBuilder().setTxn(Kv.TxnRequest.newBuilder()
-                .addCompares(Kv.Compare.newBuilder().setKey(key).setAbsent(true))
-                .addThen(Kv.Operation.newBuilder().setPut(put))
+        return new Operation(key, dev.trilith.v1.Operation.newBuilder().setTxn(TxnRequest.newBuilder()
+                .addCompares(Compare.newBuilder().setKey(key).setExists(false))
+                .addThen(dev.trilith.v1.Operation.newBuilder().setPut(put))
                 .addOtherwise(add)));
     }
 
     private static Operation patch(ByteString key, Patch patch, Condition... conditions) {
-        var request = Kv.ModifyRequest.newBuilder().setKey(key);
+        var request = ModifyRequest.newBuilder().setKey(key);
         patch.apply(request);
         Arguments.condition(conditions).ifPresent(request::setCondition);
-        return new Operation(key, Kv.Operation.newBuilder().setModify(request));
+        return new Operation(key, dev.trilith.v1.Operation.newBuilder().setModify(request));
     }
 
     private static Operation exists(ByteString key) {
-        var request = Kv.ExistsRequest.newBuilder().setKey(key);
-        return new Operation(key, Kv.Operation.newBuilder().setExists(request));
+        var request = ExistsRequest.newBuilder().setKey(key);
+        return new Operation(key, dev.trilith.v1.Operation.newBuilder().setExists(request));
     }
 }

@@ -3,13 +3,14 @@ package dev.trilith;
 import com.google.protobuf.ByteString;
 import dev.trilith.Attempt.Outcome;
 import dev.trilith.RetryPolicy.Effect;
+import dev.trilith.v1.KVGrpc;
+import dev.trilith.v1.QueryRequest;
+import dev.trilith.v1.ScanRequest;
 import io.grpc.MethodDescriptor;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BiFunction;
 import java.util.function.Function;
-import trilith.v1.KVGrpc;
-import trilith.v1.Kv;
 
 /**
  * The pages of a scan or query, which are read on demand. If a connection fails, another node continues
@@ -28,7 +29,7 @@ public final class Pages implements AutoCloseable {
     private boolean hasPage;
     private volatile boolean isFinished;
 
-    private record Response(List<Kv.Item> items, ByteString cursor) {}
+    private record Response(List<dev.trilith.v1.Item> items, ByteString cursor) {}
 
     /** Requests pages, and has the open stream. */
     private static final class Source<Q, R> {
@@ -81,7 +82,7 @@ public final class Pages implements AutoCloseable {
     }
 
     static Pages scan(AsyncTable table, ScanOptions options) {
-        Kv.ScanRequest request = options.request.clone().setTable(table.name).build();
+        ScanRequest request = options.request.clone().setTable(table.name).build();
         return new Pages(table, new Source<>(
                 KVGrpc.getScanMethod(),
                 (cursor, limit) -> request.toBuilder().setCursor(cursor).setLimit(limit).build(),
@@ -90,7 +91,7 @@ public final class Pages implements AutoCloseable {
     }
 
     static Pages query(AsyncTable table, String index, QueryOptions options) {
-        Kv.QueryRequest request = options.request.clone().setTable(table.name).setIndex(index).build();
+        QueryRequest request = options.request.clone().setTable(table.name).setIndex(index).build();
         return new Pages(table, new Source<>(
                 KVGrpc.getQueryMethod(),
                 (cursor, limit) -> request.toBuilder().setCursor(cursor).setLimit(limit).build(),
@@ -158,7 +159,7 @@ public final class Pages implements AutoCloseable {
 
     private List<Item> accept(Response page) {
         cursor = page.cursor;
-        List<Kv.Item> items = page.items;
+        List<dev.trilith.v1.Item> items = page.items;
         isFinished |= cursor.isEmpty();
         if (left > 0) {
             items = items.subList(0, (int) Math.min(left, items.size()));

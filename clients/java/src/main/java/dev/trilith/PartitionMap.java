@@ -1,16 +1,16 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.v1.MapResponse;
+import dev.trilith.v1.NodeEntry;
+import dev.trilith.v1.NodeState;
+import dev.trilith.v1.PartitionEntry;
+import dev.trilith.v1.TableEntry;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import trilith.v1.AdminOuterClass.MapResponse;
-import trilith.v1.AdminOuterClass.NodeEntry;
-import trilith.v1.AdminOuterClass.NodeState;
-import trilith.v1.AdminOuterClass.TableEntry;
-import trilith.v1.Kv.PartitionEntry;
 
 /**
  * The addresses of the nodes, and which of them leads the partition of a key. It may be out of date: a
@@ -27,7 +27,7 @@ final class PartitionMap {
         Map<ByteString, String> nodes = new HashMap<>();
         for (NodeEntry node : map.getNodesList()) {
             String address = node.getAddresses().getGrpc();
-            if (node.getState() != NodeState.REMOVED && !address.isEmpty()) {
+            if (node.getState() != NodeState.NODE_STATE_REMOVED && !address.isEmpty()) {
                 nodes.put(node.getNode(), address);
             }
         }

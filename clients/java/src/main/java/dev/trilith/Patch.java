@@ -1,13 +1,13 @@
 package dev.trilith;
 
+import dev.trilith.v1.ModifyRequest;
 import java.util.function.Consumer;
-import trilith.v1.Kv;
 
 /** A change to parts of a JSON value. */
 public final class Patch {
-    private final Consumer<Kv.ModifyRequest.Builder> change;
+    private final Consumer<ModifyRequest.Builder> change;
 
-    private Patch(Consumer<Kv.ModifyRequest.Builder> change) {
+    private Patch(Consumer<ModifyRequest.Builder> change) {
         this.change = change;
     }
 
@@ -24,7 +24,7 @@ public final class Patch {
         return new Patch(request -> request.setJsonPatch(Arguments.utf8(operations)));
     }
 
-    void apply(Kv.ModifyRequest.Builder request) {
+    void apply(ModifyRequest.Builder request) {
         change.accept(request);
     }
 }

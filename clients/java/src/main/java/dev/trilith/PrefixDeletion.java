@@ -43,9 +43,9 @@ final class PrefixDeletion {
     /** The result is the number of operations. */
     private CompletableFuture<Integer> delete(List<Item> items) {
         List<Operation> deletes = items.stream().map(item -> Operation.delete(item.key())).toList();
-        return step.set(direct.batch(deletes)).thenApply(batch -> {
+        return step.set(direct.batch(deletes)).thenApply(results -> {
             // The result of a failed operation throws its error.
-            deleted += batch.results().stream().filter(each -> each.delete().deleted()).count();
+            deleted += results.stream().filter(each -> each.delete().deleted()).count();
             return deletes.size();
         });
     }

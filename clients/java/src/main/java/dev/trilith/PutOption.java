@@ -1,15 +1,16 @@
 package dev.trilith;
 
+import dev.trilith.v1.ContentKind;
+import dev.trilith.v1.PutRequest;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.function.Consumer;
-import trilith.v1.Kv;
 
 /** An option of a put: a time to live, the content type of the value, or a {@link Condition}. */
 public sealed class PutOption permits Condition {
-    private final Consumer<Kv.PutRequest.Builder> change;
+    private final Consumer<PutRequest.Builder> change;
 
-    PutOption(Consumer<Kv.PutRequest.Builder> change) {
+    PutOption(Consumer<PutRequest.Builder> change) {
         this.change = change;
     }
 
@@ -18,14 +19,14 @@ public sealed class PutOption permits Condition {
         return new PutOption(request -> request.setTtlMs(Arguments.ttlMillis(ttl)));
     }
 
-    /** The value is JSON. */
+    /** The value is JSON. The node rejects invalid JSON. */
     public static PutOption json() {
-        return new PutOption(request -> request.setContent(Kv.ContentKind.JSON));
+        return new PutOption(request -> request.setContent(ContentKind.CONTENT_KIND_JSON));
     }
 
-    /** The value is text. */
+    /** The value is text. The node rejects invalid UTF-8. */
     public static PutOption text() {
-        return new PutOption(request -> request.setContent(Kv.ContentKind.TEXT));
+        return new PutOption(request -> request.setContent(ContentKind.CONTENT_KIND_TEXT));
     }
 
     static PutOption[] withJson(PutOption[] options) {
@@ -34,7 +35,7 @@ public sealed class PutOption permits Condition {
         return all;
     }
 
-    void apply(Kv.PutRequest.Builder request) {
+    void apply(PutRequest.Builder request) {
         change.accept(request);
     }
 }

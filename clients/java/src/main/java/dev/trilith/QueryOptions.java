@@ -1,16 +1,18 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.v1.IndexRange;
+import dev.trilith.v1.IndexValues;
+import dev.trilith.v1.QueryRequest;
 import java.time.Duration;
 import java.util.List;
-import trilith.v1.Kv;
 
 /**
  * Which items of an index a query reads. By default: all. Values are text, which is parsed as the type of
  * the index.
  */
 public final class QueryOptions {
-    final Kv.QueryRequest.Builder request = Kv.QueryRequest.newBuilder();
+    final QueryRequest.Builder request = QueryRequest.newBuilder();
 
     /** Reads items with this value. */
     public QueryOptions equalTo(String value) {
@@ -20,13 +22,13 @@ public final class QueryOptions {
 
     /** Reads items with one of these values. */
     public QueryOptions in(String... values) {
-        condition().setIn(Kv.IndexValues.newBuilder().addAllValues(List.of(values)));
+        condition().setAnyOf(IndexValues.newBuilder().addAllValues(List.of(values)));
         return this;
     }
 
     /** Reads items without a value. */
     public QueryOptions missing() {
-        condition().setMissing(true);
+        condition().setMissing(QueryRequest.Missing.getDefaultInstance());
         return this;
     }
 
@@ -38,12 +40,12 @@ public final class QueryOptions {
 
     /** Reads items from the value {@code from} (included) to {@code to} (excluded). Null: no limit. */
     public QueryOptions range(String from, String to) {
-        var range = Kv.IndexRange.newBuilder();
+        var range = IndexRange.newBuilder();
         if (from != null) {
-            range.setFrom(from);
+            range.setStart(from);
         }
         if (to != null) {
-            range.setTo(to);
+            range.setEnd(to);
         }
         condition().setRange(range);
         return this;
@@ -89,8 +91,8 @@ public final class QueryOptions {
     }
 
     /** The request, to set its condition. A second one would replace the first one. */
-    private Kv.QueryRequest.Builder condition() {
-        if (request.getWhichCase() != Kv.QueryRequest.WhichCase.WHICH_NOT_SET) {
+    private QueryRequest.Builder condition() {
+        if (request.getWhichCase() != QueryRequest.WhichCase.WHICH_NOT_SET) {
             throw new TrilithException.InvalidArgument("a query has at most one condition");
         }
         return request;

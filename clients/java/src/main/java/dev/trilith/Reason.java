@@ -2,7 +2,7 @@
 package dev.trilith;
 
 import dev.trilith.RetryPolicy.Verdict;
-import trilith.v1.Kv;
+import dev.trilith.v1.Failure;
 
 /** The cause of an error. */
 public enum Reason {
@@ -18,7 +18,7 @@ public enum Reason {
     BAD_TOKEN(Verdict.INVALID, Kind.BAD_TOKEN),
     /** The node does not support the request. */
     NOT_SUPPORTED(Verdict.REJECTED, Kind.INVALID_ARGUMENT),
-    /** Another write has used the sequence number or the idempotency key. */
+    /** Another write has used the sequence number or the request id. */
     SEQUENCE_REUSED(Verdict.REJECTED, Kind.SEQUENCE_REUSED),
     /** The credentials are missing, wrong or expired. */
     UNAUTHENTICATED(Verdict.REJECTED, Kind.PERMISSION_DENIED),
@@ -45,7 +45,7 @@ public enum Reason {
     /** The changes after the resume token are no longer stored. */
     COMPACTED(Verdict.INVALID, Kind.COMPACTED),
     /** The condition is not met. */
-    CONDITION_NOT_MET(Verdict.REJECTED, Kind.CONDITION_NOT_MET),
+    CONDITION_NOT_MET(Verdict.INVALID, Kind.CONDITION_NOT_MET),
     /** Another key already has this value in a unique index. */
     UNIQUE_VIOLATION(Verdict.REJECTED, Kind.UNIQUE_VIOLATION),
     /** The value violates the value constraint of the table. */
@@ -171,7 +171,7 @@ public enum Reason {
     }
 
     /** Returns null if the failure is not from a node, or has a newer reason. */
-    static Reason of(Kv.Failure failure) {
+    static Reason of(Failure failure) {
         return switch (failure.getDetail().getReason()) {
             case REASON_INVALID_REQUEST -> INVALID_REQUEST;
             case REASON_OVER_LIMIT -> OVER_LIMIT;

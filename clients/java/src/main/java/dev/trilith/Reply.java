@@ -1,10 +1,10 @@
 package dev.trilith;
 
+import dev.trilith.v1.CommandResponse;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import trilith.v1.Kv;
 
 /**
  * The reply of a command, or an element of it. The method for another {@link #kind} throws an
@@ -33,13 +33,13 @@ public final class Reply {
         ERROR
     }
 
-    private final Kv.Reply reply;
+    private final dev.trilith.v1.Reply reply;
 
-    private Reply(Kv.Reply reply) {
+    private Reply(dev.trilith.v1.Reply reply) {
         this.reply = reply;
     }
 
-    static Reply of(Kv.CommandResponse response) {
+    static Reply of(CommandResponse response) {
         if (response.getReply().hasError()) {
             throw new TrilithException.Command(response.getReply().getError());
         }
@@ -53,7 +53,7 @@ public final class Reply {
 
     /** Whether there is no value, as for a missing key. */
     public boolean isNull() {
-        return reply.getKindCase() == Kv.Reply.KindCase.KIND_NOT_SET;
+        return reply.getKindCase() == dev.trilith.v1.Reply.KindCase.KIND_NOT_SET;
     }
 
     /** A bulk string. */
@@ -102,7 +102,7 @@ public final class Reply {
 
     /** The error, if this element is one. */
     public Optional<TrilithException.Command> error() {
-        return Optional.of(reply).filter(Kv.Reply::hasError).map(Kv.Reply::getError)
+        return Optional.of(reply).filter(dev.trilith.v1.Reply::hasError).map(dev.trilith.v1.Reply::getError)
                 .map(TrilithException.Command::new);
     }
 
@@ -111,7 +111,7 @@ public final class Reply {
         return isNull() ? "null" : reply.toString().strip();
     }
 
-    private Kv.Reply expect(Kind expected) {
+    private dev.trilith.v1.Reply expect(Kind expected) {
         if (kind() == expected) {
             return reply;
         }

@@ -2,8 +2,9 @@ package dev.trilith;
 
 import com.google.protobuf.Any;
 import com.google.protobuf.InvalidProtocolBufferException;
+import dev.trilith.v1.ErrorDetail;
+import dev.trilith.v1.NotLeader;
 import io.grpc.Status;
-import trilith.v1.Kv;
 
 /**
  * Decides what follows a failed attempt. Pure functions: no clock, no randomness, no network.
@@ -49,18 +50,18 @@ final class RetryPolicy {
     }
 
     /** The failure of an attempt. Without a response, {@code error} has only a message. */
-    record Failure(FailureKind kind, Kv.Failure error) {
+    record Failure(FailureKind kind, dev.trilith.v1.Failure error) {
         static Failure withoutResponse(FailureKind kind, String why) {
-            return new Failure(kind, Kv.Failure.newBuilder().setMessage(why).build());
+            return new Failure(kind, dev.trilith.v1.Failure.newBuilder().setMessage(why).build());
         }
 
         /** Converts a gRPC status. {@code details} are the bytes of {@code grpc-status-details-bin}. */
         static Failure rejected(int code, String message, byte[] details) {
-            var error = Kv.Failure.newBuilder().setCode(code).setMessage(message);
+            var error = dev.trilith.v1.Failure.newBuilder().setCode(code).setMessage(message);
             try {
                 for (Any detail : com.google.rpc.Status.parseFrom(details).getDetailsList()) {
-                    if (detail.is(Kv.ErrorDetail.class)) {
-                        error.setDetail(detail.unpack(Kv.ErrorDetail.class));
+                    if (detail.is(ErrorDetail.class)) {
+                        error.setDetail(detail.unpack(ErrorDetail.class));
                         break;
                     }
                 }
@@ -107,7 +108,7 @@ final class RetryPolicy {
                     default -> Verdict.REJECTED;
                 };
             }
-            Kv.NotLeader hint = error.getDetail().getNotLeader();
+            NotLeader hint = error.getDetail().getNotLeader();
             boolean isNamed = !hint.getLeaderAddress().isEmpty() || !hint.getLeaderNode().isEmpty();
             return reason() == Reason.NOT_LEADER && !isNamed ? Verdict.BUSY : reason().verdict;
         }

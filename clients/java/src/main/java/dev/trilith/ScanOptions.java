@@ -1,13 +1,13 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.v1.ScanRequest;
 import java.time.Duration;
 import java.util.List;
-import trilith.v1.Kv;
 
 /** What a scan reads. By default: all items of the table. */
 public final class ScanOptions {
-    final Kv.ScanRequest.Builder request = Kv.ScanRequest.newBuilder();
+    final ScanRequest.Builder request = ScanRequest.newBuilder();
 
     /** Reads only keys with this prefix. */
     public ScanOptions prefix(String prefix) {

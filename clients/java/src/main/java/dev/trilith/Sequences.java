@@ -1,11 +1,11 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.v1.Sequence;
 import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.TreeSet;
-import trilith.v1.Kv;
 
 /**
  * The sequence numbers of one client, so that a write is applied once even if it is sent several times.
@@ -57,11 +57,11 @@ final class Sequences {
         ticket.session.inFlight.remove(ticket.sequence);
     }
 
-    /** The retry information of the next attempt. */
-    synchronized Kv.Retry retry(Ticket ticket, int attempt, long ageMillis) {
-        return Kv.Retry.newBuilder()
-                .setClient(ticket.session.client)
-                .setSequence(ticket.sequence)
+    /** The sequence number for the next attempt. */
+    synchronized Sequence sequence(Ticket ticket, int attempt, long ageMillis) {
+        return Sequence.newBuilder()
+                .setClientId(ticket.session.client)
+                .setNumber(ticket.sequence)
                 .setLowestUnacknowledged(Math.min(ticket.sequence, ticket.session.lowestUnacknowledged()))
                 .setAttempt(attempt)
                 .setAgeMs(ageMillis)

@@ -61,7 +61,7 @@ public class Table {
 
     /**
      * Writes JSON text, with the content type JSON. {@link Item#json} returns it again.
-     * The text is not checked, unless the table is JSON only.
+     * The node rejects invalid JSON.
      */
     public WriteResult putJson(String key, String json, PutOption... options) {
         return write(blocking.putJson(key, json, options));
@@ -69,7 +69,7 @@ public class Table {
 
     /**
      * Writes JSON text, with the content type JSON. {@link Item#json} returns it again.
-     * The text is not checked, unless the table is JSON only.
+     * The node rejects invalid JSON.
      */
     public WriteResult putJson(byte[] key, String json, PutOption... options) {
         return write(blocking.putJson(key, json, options));
@@ -137,12 +137,15 @@ public class Table {
      * Runs many independent operations. The list may have any length. Each operation has its own result
      * or error, and operations on the same key keep their order.
      */
-    public BatchResult batch(List<Operation> operations) {
+    public List<OperationResult> batch(List<Operation> operations) {
         return await(blocking.batch(operations), Batch.isWrite(operations));
     }
 
-    /** Runs all operations or none. All keys must be in one slot, unless the table allows any keys. */
-    public BatchResult batchAtomic(List<Operation> operations) {
+    /**
+     * Runs all operations or none. All keys must be in one slot, unless the table allows any keys. If an
+     * operation fails or its condition does not hold, {@link TrilithException#operation} names it.
+     */
+    public List<OperationResult> batchAtomic(List<Operation> operations) {
         return await(blocking.batchAtomic(operations), Batch.isWrite(operations));
     }
 

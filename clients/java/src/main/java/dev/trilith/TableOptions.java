@@ -1,13 +1,15 @@
 package dev.trilith;
 
+import dev.trilith.v1.CreateTableRequest;
+import dev.trilith.v1.ValueSettings;
 import java.time.Duration;
-import trilith.v1.AdminOuterClass.CreateTableRequest;
-import trilith.v1.Kv;
 
 /** The options of a new table. By default it has one partition and any values, which do not expire. */
 public final class TableOptions {
-    final CreateTableRequest.Builder request =
-            CreateTableRequest.newBuilder().setOptions(Kv.TableOptions.getDefaultInstance()).setWait(true);
+    final CreateTableRequest.Builder request = CreateTableRequest.newBuilder()
+            .setOptions(dev.trilith.v1.TableOptions.getDefaultInstance())
+            .setWait(true);
+    boolean acceptsExisting;
 
     /** The number of partitions at first, which is also the minimum. */
     public TableOptions partitions(int partitions) {
@@ -26,7 +28,14 @@ public final class TableOptions {
 
     /** Rejects values that are not JSON. */
     public TableOptions jsonOnly() {
-        request.getOptionsBuilder().getValuesBuilder().setConstraint(Kv.ValueSettings.Constraint.JSON_ONLY);
+        request.getOptionsBuilder().getValuesBuilder()
+                .setConstraint(ValueSettings.Constraint.CONSTRAINT_JSON_ONLY);
+        return this;
+    }
+
+    /** An existing table is no error. Its options are not changed. */
+    public TableOptions ifAbsent() {
+        acceptsExisting = true;
         return this;
     }
 }

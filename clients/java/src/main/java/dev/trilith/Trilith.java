@@ -2,13 +2,14 @@ package dev.trilith;
 
 import com.google.protobuf.ByteString;
 import dev.trilith.RetryPolicy.Effect;
+import dev.trilith.v1.AdminGrpc;
+import dev.trilith.v1.DropTableRequest;
+import dev.trilith.v1.ListTablesRequest;
+import dev.trilith.v1.TableEntry;
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import trilith.v1.AdminGrpc;
-import trilith.v1.AdminOuterClass.DropTableRequest;
-import trilith.v1.AdminOuterClass.ListTablesRequest;
-import trilith.v1.AdminOuterClass.TableEntry;
 
 /**
  * A client of one cluster, and the calls for its table {@code default}. It is safe for use by many
@@ -73,11 +74,16 @@ public final class Trilith extends Table implements AutoCloseable {
     /** See {@link #createTable}. */
     public CompletableFuture<Table> createTableAsync(String name, TableOptions options) {
         var request = options.request.clone().setName(name).build();
+        boolean acceptsExisting = options.acceptsExisting;
         return async().call(null, Effect.NOT_IDEMPOTENT, AdminGrpc.getCreateTableMethod(),
-                retry -> request, response -> {
+                sequence -> request,
+                response -> {
                     cluster.expireMap();
                     return table(name);
-                });
+                },
+                error -> acceptsExisting && error instanceof TrilithException.AlreadyExists
+                        ? Optional.of(table(name))
+                        : Optional.empty());
     }
 
     /** The names of all tables, sorted. */
@@ -88,7 +94,7 @@ public final class Trilith extends Table implements AutoCloseable {
     /** See {@link #listTables}. */
     public CompletableFuture<List<String>> listTablesAsync() {
         return async().call(null, Effect.READ_ONLY, AdminGrpc.getListTablesMethod(),
-                retry -> ListTablesRequest.getDefaultInstance(),
+                sequence -> ListTablesRequest.getDefaultInstance(),
                 response -> response.getTablesList().stream().map(TableEntry::getName).sorted().toList());
     }
 
@@ -101,7 +107,7 @@ public final class Trilith extends Table implements AutoCloseable {
     public CompletableFuture<Void> deleteTableAsync(String name) {
         var request = DropTableRequest.newBuilder().setName(name).build();
         return async().call(null, Effect.NOT_IDEMPOTENT, AdminGrpc.getDropTableMethod(),
-                retry -> request, response -> null);
+                sequence -> request, response -> null);
     }
 
     /** The slot of a key, as in Redis Cluster. Keys with the same {@code {tag}} have the same slot. */

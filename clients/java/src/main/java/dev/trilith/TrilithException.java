@@ -1,8 +1,9 @@
 package dev.trilith;
 
+import dev.trilith.v1.ErrorDetail;
+import dev.trilith.v1.Failure;
 import io.grpc.Status;
 import java.util.Optional;
-import trilith.v1.Kv;
 
 /**
  * The error of a call. Each kind that an application can act on is a nested class. Except after
@@ -24,7 +25,10 @@ public abstract class TrilithException extends RuntimeException {
         return Optional.ofNullable(this instanceof OutcomeUnknown ? Reason.OUTCOME_UNKNOWN : reason);
     }
 
-    /** The operation at which a transaction was rolled back, such as {@code then[1]}. */
+    /**
+     * The operation at which a transaction or an atomic batch was rolled back, such as {@code then[1]} or
+     * {@code operations[0]}.
+     */
     public Optional<String> operation() {
         return operation.isEmpty() ? Optional.empty() : Optional.of(operation);
     }
@@ -38,16 +42,16 @@ public abstract class TrilithException extends RuntimeException {
 
     /** A limit was exceeded. */
     public static final class OverLimit extends TrilithException {
-        private final Kv.OverLimit detail;
+        private final dev.trilith.v1.OverLimit detail;
 
-        OverLimit(String message, Kv.OverLimit detail) {
+        OverLimit(String message, dev.trilith.v1.OverLimit detail) {
             super(message);
             this.detail = detail;
         }
 
         /** What exceeds its limit. */
         public Limit what() {
-            return detail.getWhat() == Kv.Limit.UNRECOGNIZED
+            return detail.getWhat() == dev.trilith.v1.Limit.UNRECOGNIZED
                     ? Limit.UNSPECIFIED
                     : Limit.valueOf(detail.getWhat().name().substring("LIMIT_".length()));
         }
@@ -115,9 +119,9 @@ public abstract class TrilithException extends RuntimeException {
 
     /** Another key with the same {@code {tag}} has the same value in a unique index. */
     public static final class UniqueViolation extends TrilithException {
-        private final Kv.UniqueViolation detail;
+        private final dev.trilith.v1.UniqueViolation detail;
 
-        UniqueViolation(String message, Kv.UniqueViolation detail) {
+        UniqueViolation(String message, dev.trilith.v1.UniqueViolation detail) {
             super(message);
             this.detail = detail;
         }
@@ -133,10 +137,13 @@ public abstract class TrilithException extends RuntimeException {
         }
     }
 
-    /** The condition of an operation in a transaction does not hold. */
+    /** The condition of an operation in a transaction or an atomic batch does not hold. */
     public static final class ConditionNotMet extends TrilithException {
-        ConditionNotMet(String message) {
+        final long currentVersion;
+
+        ConditionNotMet(String message, long currentVersion) {
             super(message);
+            this.currentVersion = currentVersion;
         }
     }
 
@@ -196,9 +203,9 @@ public abstract class TrilithException extends RuntimeException {
 
     /** The changes after the resume token are no longer available. Start the watch again with all items. */
     public static final class Compacted extends TrilithException {
-        private final Kv.Compacted detail;
+        private final dev.trilith.v1.Compacted detail;
 
-        Compacted(String message, Kv.Compacted detail) {
+        Compacted(String message, dev.trilith.v1.Compacted detail) {
             super(message);
             this.detail = detail;
         }
@@ -258,16 +265,16 @@ public abstract class TrilithException extends RuntimeException {
     }
 
     /** Converts the error of a node, without the history of the call. */
-    static TrilithException of(Kv.Failure failure) {
+    static TrilithException of(Failure failure) {
         TrilithException error = ofReason(failure);
         error.reason = Reason.of(failure);
         error.operation = failure.getDetail().getFailedOperation();
         return error;
     }
 
-    private static TrilithException ofReason(Kv.Failure failure) {
+    private static TrilithException ofReason(Failure failure) {
         String message = failure.getMessage();
-        Kv.ErrorDetail detail = failure.getDetail();
+        ErrorDetail detail = failure.getDetail();
         Reason reason = Reason.of(failure);
         if (reason == null) {
             return of(Status.fromCodeValue(failure.getCode()).getCode(), message);
@@ -282,7 +289,8 @@ public abstract class TrilithException extends RuntimeException {
             case COMPACTED -> new Compacted(message, detail.getCompacted());
             case ALREADY_EXISTS -> new AlreadyExists(message);
             case OUTCOME_UNKNOWN -> new OutcomeUnknown(detail.getOutcomeUnknown().getWhy());
-            case CONDITION_NOT_MET -> new ConditionNotMet(message);
+            case CONDITION_NOT_MET ->
+                    new ConditionNotMet(message, detail.getConditionNotMet().getCurrentVersion());
             case UNIQUE_VIOLATION -> new UniqueViolation(message, detail.getUniqueViolation());
             case SEQUENCE_REUSED -> new SequenceReused(message);
             case UNAVAILABLE -> new Unavailable(message);

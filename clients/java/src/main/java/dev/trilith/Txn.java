@@ -1,10 +1,11 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.v1.Compare;
+import dev.trilith.v1.TxnRequest;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.stream.Stream;
-import trilith.v1.Kv;
 
 /**
  * A transaction, built step by step: if all conditions hold, one list of operations is run, otherwise
@@ -15,7 +16,7 @@ import trilith.v1.Kv;
  * {@link TrilithException#operation} names it.
  */
 public final class Txn {
-    private final List<Kv.Compare> compares = new ArrayList<>();
+    private final List<Compare> compares = new ArrayList<>();
     private final List<Operation> then = new ArrayList<>();
     private final List<Operation> otherwise = new ArrayList<>();
 
@@ -39,24 +40,24 @@ public final class Txn {
         return whenValue(ByteString.copyFrom(key), ByteString.copyFrom(value));
     }
 
-    /** Adds the condition that a key has a lower version than this one. */
+    /** Adds the condition that a key has a lower version than this one. An absent key has the version 0. */
     public Txn whenVersionBelow(String key, long version) {
-        return when(Kv.Compare.newBuilder().setKey(Arguments.utf8(key)).setVersionBelow(version));
+        return when(Compare.newBuilder().setKey(Arguments.utf8(key)).setVersionBelow(version));
     }
 
-    /** Adds the condition that a key has a lower version than this one. */
+    /** Adds the condition that a key has a lower version than this one. An absent key has the version 0. */
     public Txn whenVersionBelow(byte[] key, long version) {
-        return when(Kv.Compare.newBuilder().setKey(ByteString.copyFrom(key)).setVersionBelow(version));
+        return when(Compare.newBuilder().setKey(ByteString.copyFrom(key)).setVersionBelow(version));
     }
 
     /** Adds the condition that a JSON value matches a filter, such as {@code $.balance >= 10}. */
     public Txn whenMatches(String key, String filter) {
-        return when(Kv.Compare.newBuilder().setKey(Arguments.utf8(key)).setMatches(filter));
+        return when(Compare.newBuilder().setKey(Arguments.utf8(key)).setMatches(filter));
     }
 
     /** Adds the condition that a JSON value matches a filter, such as {@code $.balance >= 10}. */
     public Txn whenMatches(byte[] key, String filter) {
-        return when(Kv.Compare.newBuilder().setKey(ByteString.copyFrom(key)).setMatches(filter));
+        return when(Compare.newBuilder().setKey(ByteString.copyFrom(key)).setMatches(filter));
     }
 
     /** Adds the condition that a holder still has its lock. */
@@ -82,34 +83,32 @@ public final class Txn {
 
     /** A key that determines the partition, or null if there is none. */
     ByteString key() {
-        Stream<ByteString> compared = compares.stream().map(Kv.Compare::getKey);
+        Stream<ByteString> compared = compares.stream().map(Compare::getKey);
         Stream<ByteString> used =
                 Stream.concat(then.stream(), otherwise.stream()).map(operation -> operation.key);
         return Stream.concat(compared, used).findFirst().orElse(null);
     }
 
-    Kv.TxnRequest.Builder request() {
-        return Kv.TxnRequest.newBuilder()
+    TxnRequest.Builder request() {
+        return TxnRequest.newBuilder()
+                .setMaxReadBytes(Batch.MAX_READ_BYTES)
                 .addAllCompares(compares)
                 .addAllThen(then.stream().map(operation -> operation.message).toList())
                 .addAllOtherwise(otherwise.stream().map(operation -> operation.message).toList());
     }
 
     private Txn when(ByteString key, Condition condition) {
-        var compare = Kv.Compare.newBuilder().setKey(key);
-        switch (condition.message.getIsCase()) {
-            case ABSENT -> compare.setAbsent(true);
-            case EXISTS -> compare.setExists(true);
-            default -> compare.setVersionEquals(condition.message.getVersion());
-        }
-        return when(compare);
+        var compare = Compare.newBuilder().setKey(key);
+        return when(condition.message.hasExists()
+                ? compare.setExists(condition.message.getExists())
+                : compare.setVersionEquals(condition.message.getVersion()));
     }
 
     private Txn whenValue(ByteString key, ByteString value) {
-        return when(Kv.Compare.newBuilder().setKey(key).setValueEquals(value));
+        return when(Compare.newBuilder().setKey(key).setValueEquals(value));
     }
 
-    private Txn when(Kv.Compare.Builder compare) {
+    private Txn when(Compare.Builder compare) {
         compares.add(compare.build());
         return this;
     }

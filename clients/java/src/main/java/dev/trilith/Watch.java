@@ -4,10 +4,13 @@ import com.google.protobuf.ByteString;
 import dev.trilith.RetryPolicy.Effect;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.FailureKind;
+import dev.trilith.v1.BeginWatch;
+import dev.trilith.v1.Interest;
+import dev.trilith.v1.KVGrpc;
+import dev.trilith.v1.WatchRequest;
+import dev.trilith.v1.WatchResponse;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import trilith.v1.KVGrpc;
-import trilith.v1.Kv;
 
 /**
  * A running watch. If its connection fails, another node continues at its position: no event is lost or
@@ -18,7 +21,7 @@ public final class Watch implements AutoCloseable {
     private static final long PROGRESS_MILLIS = 5000;
 
     private final AsyncTable table;
-    private final Kv.Interest interest;
+    private final Interest interest;
     private final boolean restartsIfCompacted;
     private ByteString token;
     private boolean areItemsComplete;
@@ -29,7 +32,7 @@ public final class Watch implements AutoCloseable {
     private Attempts outage;
     /** The response that arrived while the watch was starting. */
     private Changes first;
-    private volatile Attempt<Kv.WatchRequest, Kv.WatchResponse> stream;
+    private volatile Attempt<WatchRequest, WatchResponse> stream;
     private volatile boolean isClosed;
 
     Watch(AsyncTable table, WatchOptions options) {
@@ -37,7 +40,7 @@ public final class Watch implements AutoCloseable {
         interest = options.interest.build();
         restartsIfCompacted = options.restartsIfCompacted;
         token = options.token;
-        areItemsComplete = !options.hasItems;
+        areItemsComplete = !options.hasItems || !token.isEmpty();
     }
 
     /** Starts a watch. Its position is certain after the first response. */
@@ -101,7 +104,7 @@ public final class Watch implements AutoCloseable {
         long timeout = outage == null
                 ? 2 * PROGRESS_MILLIS + table.attemptTimeout.toMillis()
                 : outage.timeoutMillis();
-        Attempt<Kv.WatchRequest, Kv.WatchResponse> open = stream;
+        Attempt<WatchRequest, WatchResponse> open = stream;
         return open.next(timeout).thenCompose(outcome -> {
             if (outcome.response() != null) {
                 outage = null;
@@ -132,7 +135,7 @@ public final class Watch implements AutoCloseable {
         });
     }
 
-    private Changes accept(Kv.WatchResponse response) {
+    private Changes accept(WatchResponse response) {
         areItemsComplete |= response.getItemsSent();
         hasItems |= !areItemsComplete && response.getEventsCount() > 0;
         if (!response.getToken().isEmpty()) {
@@ -147,9 +150,9 @@ public final class Watch implements AutoCloseable {
         return changes;
     }
 
-    private Kv.WatchRequest request() {
-        return Kv.WatchRequest.newBuilder()
-                .setBegin(Kv.BeginWatch.newBuilder()
+    private WatchRequest request() {
+        return WatchRequest.newBuilder()
+                .setBegin(BeginWatch.newBuilder()
                         .setTable(table.name)
                         .setToken(token)
                         .setWithItems(!areItemsComplete)

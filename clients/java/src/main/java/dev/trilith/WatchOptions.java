@@ -1,11 +1,11 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
-import trilith.v1.Kv;
+import dev.trilith.v1.Interest;
 
 /** What a watch returns. By default: all changes of the table from now on. */
 public final class WatchOptions {
-    final Kv.Interest.Builder interest = Kv.Interest.newBuilder();
+    final Interest.Builder interest = Interest.newBuilder();
     ByteString token = ByteString.EMPTY;
     boolean hasItems;
     boolean restartsIfCompacted;
@@ -64,7 +64,7 @@ public final class WatchOptions {
         return this;
     }
 
-    /** Returns all current items first, then their changes without a gap. */
+    /** Returns all current items first, then their changes without a gap. It has no effect with a token. */
     public WatchOptions withItems() {
         hasItems = true;
         return this;
@@ -77,8 +77,8 @@ public final class WatchOptions {
     }
 
     /** The interest, to select its keys. A second selection would replace the first one. */
-    private Kv.Interest.Builder selection() {
-        if (interest.getWhichCase() != Kv.Interest.WhichCase.WHICH_NOT_SET) {
+    private Interest.Builder selection() {
+        if (interest.getWhichCase() != Interest.WhichCase.WHICH_NOT_SET) {
             throw new TrilithException.InvalidArgument("a watch has at most one key, prefix or range");
         }
         return interest;

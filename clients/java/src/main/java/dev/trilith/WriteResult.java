@@ -1,6 +1,7 @@
 package dev.trilith;
 
-import trilith.v1.Kv;
+import dev.trilith.v1.ModifyResponse;
+import dev.trilith.v1.PutResponse;
 
 /**
  * The result of a put or a patch.
@@ -9,11 +10,15 @@ import trilith.v1.Kv;
  * @param version the new version. If the condition did not hold: the current one (0: there is no such key)
  */
 public record WriteResult(boolean applied, long version) {
-    static WriteResult of(Kv.PutResponse response) {
-        return new WriteResult(response.getApplied(), response.getVersion());
+    static WriteResult of(PutResponse response) {
+        return new WriteResult(true, response.getVersion());
     }
 
-    static WriteResult of(Kv.ModifyResponse response) {
-        return new WriteResult(response.getApplied(), response.getVersion());
+    static WriteResult of(ModifyResponse response) {
+        return new WriteResult(true, response.getVersion());
+    }
+
+    static WriteResult notApplied(long currentVersion) {
+        return new WriteResult(false, currentVersion);
     }
 }

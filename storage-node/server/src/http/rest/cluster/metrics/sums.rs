@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::stream::StreamExt as _;
 use placement::NodeId;
+use proto::internal::metrics_request::Detail;
+use proto::internal::{MetricsRequest, MetricsResponse, MetricsStep, TableOperations};
 use proto::latencies;
-use proto::v1::metrics_request::Detail;
-use proto::v1::{MetricsRequest, MetricsResponse, MetricsStep, TableOperations};
 use storage_node::node::Member;
 use storage_node::observability::history::{LONG_STEP_MS, SHORT_PERIOD_MS, STEP_MS};
 

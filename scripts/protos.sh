@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Rejects changes of the protos that break a release. `make fixtures` writes the baselines, and
+# Lints the public protos, and rejects changes of any that break a release. `make fixtures` writes the baselines, and
 # docs/reference/stability.md has the rules. crds/tests/breaking.rs checks the CRDs and the REST API.
 set -euo pipefail
 shopt -s nullglob
@@ -12,8 +12,7 @@ trap 'rm -rf "$work"' EXIT
 # Code that users generate from the public files must still compile. The other files describe stored data and
 # calls between nodes, where the encoding matters. The name of a message selects the handler of a call between
 # nodes, and buf does not compare the fields of a renamed message.
-public='{"version": "v2", "breaking": {"use": ["FILE"], "ignore": [
-    "trilith/v1/backup.proto", "trilith/v1/command.proto", "trilith/v1/meta.proto", "trilith/v1/peer.proto"]}}'
+public='{"version": "v2", "breaking": {"use": ["FILE"], "ignore": ["trilith/internal"]}}'
 internal='{"version": "v2", "breaking": {"use": ["WIRE", "MESSAGE_NO_DELETE", "RPC_NO_DELETE", "SERVICE_NO_DELETE"]}}'
 
 # compare FOLDER BASELINE: the exit status is 100 if there is a breaking change.
@@ -27,11 +26,11 @@ compare() {
 
 # expect STATUS FILE EDIT: tests the rules with an edit of a small API.
 expect() {
-    local status=0 folder=$work/protos/trilith/v1
-    mkdir -p "$folder"
-    echo 'syntax = "proto3"; package trilith.v1; message A { uint64 a = 1; }' >"$folder/kv.proto"
+    local status=0 folder=$work/protos/trilith
+    mkdir -p "$folder"/{v1,internal}
+    echo 'syntax = "proto3"; package trilith.v1; message A { uint64 a = 1; }' >"$folder/v1/kv.proto"
     echo 'syntax = "proto3"; package trilith.v1; message B { uint64 b = 1; } service S { rpc R(B) returns (B); }' \
-        'message C {}' >"$folder/peer.proto"
+        'message C {}' >"$folder/internal/peer.proto"
     [ -e "$work/baseline.binpb" ] || env --chdir="$work/protos" "$buf" build --output "$work/baseline.binpb"
     sed -i "$3" "$folder/$2"
     compare "$work/protos" "$work/baseline.binpb" >"$work/log" 2>&1 || status=$?
@@ -41,14 +40,16 @@ expect() {
     }
 }
 
-expect 0 kv.proto 's/= 1;/= 1; bool c = 2;/'
-expect 100 kv.proto 's/ a = / c = /'
-expect 0 peer.proto 's/ b = / c = /'
-expect 0 peer.proto 's/uint64 b = 1/reserved 1/'
-expect 100 peer.proto 's/= 1/= 2/'
-expect 100 peer.proto 's/uint64/bytes/'
-expect 100 peer.proto 's/rpc R/rpc Q/'
-expect 100 peer.proto 's/message C/message D/'
+expect 0 v1/kv.proto 's/= 1;/= 1; bool c = 2;/'
+expect 100 v1/kv.proto 's/ a = / c = /'
+expect 0 internal/peer.proto 's/ b = / c = /'
+expect 0 internal/peer.proto 's/uint64 b = 1/reserved 1/'
+expect 100 internal/peer.proto 's/= 1/= 2/'
+expect 100 internal/peer.proto 's/uint64/bytes/'
+expect 100 internal/peer.proto 's/rpc R/rpc Q/'
+expect 100 internal/peer.proto 's/message C/message D/'
+
+env --chdir=proto "$buf" lint >&2
 
 for release in e2e/fixtures/releases/*/; do
     baseline=${release}protos.binpb
