@@ -169,7 +169,7 @@ pub struct KVUserStatus {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"])
     )]
     pub conditions: Vec<Condition>,
-    /// The Secret with the keys username, password, endpoint, uri, redis-uri and ca.crt. If it is
+    /// The Secret with the keys username, password, endpoint, grpc-target, uri, redis-uri and ca.crt. If it is
     /// deleted, a generated password is rotated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

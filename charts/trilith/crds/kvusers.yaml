@@ -196,7 +196,7 @@ spec:
                 format: date-time
                 type: string
               secret:
-                description: The Secret with the keys username, password, endpoint, uri, redis-uri and ca.crt. If it is deleted, a generated password is rotated.
+                description: The Secret with the keys username, password, endpoint, grpc-target, uri, redis-uri and ca.crt. If it is deleted, a generated password is rotated.
                 type: string
             type: object
         required:

@@ -17,13 +17,24 @@ use crate::cluster::objects::{labels, names, ports};
 const PASSWORD: &str = "password";
 const USERNAME: &str = "username";
 const ENDPOINT: &str = "endpoint";
+/// The name of all nodes, for gRPC libraries that balance their calls.
+const GRPC_TARGET: &str = "grpc-target";
 const URI: &str = "uri";
 const REDIS_URI: &str = "redis-uri";
 const PLAINTEXT_URI: &str = "plaintext-uri";
 const PLAINTEXT_REDIS_URI: &str = "plaintext-redis-uri";
 /// All keys that the Secret can have.
-pub const KEYS: [&str; 8] =
-    [USERNAME, PASSWORD, ENDPOINT, URI, REDIS_URI, PLAINTEXT_URI, PLAINTEXT_REDIS_URI, AUTHORITIES];
+pub const KEYS: [&str; 9] = [
+    USERNAME,
+    PASSWORD,
+    ENDPOINT,
+    GRPC_TARGET,
+    URI,
+    REDIS_URI,
+    PLAINTEXT_URI,
+    PLAINTEXT_REDIS_URI,
+    AUTHORITIES,
+];
 /// The characters that a password cannot have in a URI.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
@@ -51,7 +62,9 @@ pub fn secret(
         format!("{scheme}{encrypted}://{login}{host}:{}", port.number)
     };
     let endpoint = format!("{host}:{}", ports::GRPC.number);
-    let mut texts = vec![(USERNAME, name.clone()), (ENDPOINT, endpoint)];
+    let nodes = names::nodes_service(&cluster.name_any());
+    let target = format!("dns:///{nodes}.{namespace}.svc:{}", ports::GRPC.number);
+    let mut texts = vec![(USERNAME, name.clone()), (ENDPOINT, endpoint), (GRPC_TARGET, target)];
     texts.extend(password.map(|password| (PASSWORD, password.to_owned())));
     let mut add_uris = |http_key, redis_key, uses_tls| {
         texts.push((http_key, uri("http", ports::HTTP, uses_tls)));

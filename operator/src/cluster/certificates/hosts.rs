@@ -20,7 +20,8 @@ pub fn hosts(purpose: Purpose, cluster: &KVCluster, services: &[Arc<Service>]) -
     let name = cluster.name_any();
     let namespace = cluster.namespace().unwrap_or_default();
     let mut hosts = Vec::new();
-    for service in [names::client_service(&name), format!("*.{}", names::nodes_service(&name))] {
+    let nodes = names::nodes_service(&name);
+    for service in [names::client_service(&name), format!("*.{nodes}"), nodes] {
         hosts.extend(
             [".svc", ".svc.cluster.local", ""].map(|domain| format!("{service}.{namespace}{domain}")),
         );

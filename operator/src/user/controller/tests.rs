@@ -235,6 +235,7 @@ async fn a_user_takes_its_password_from_a_declared_secret() {
     let data = serde_json::from_value::<Secret>(server.object(SECRET).unwrap()).unwrap().data.unwrap();
     assert_eq!(data["uri"].0, b"http://ann:p%40ss%2Fword@kv.shop.svc:7402");
     assert_eq!(data["endpoint"].0, b"kv.shop.svc:7400");
+    assert_eq!(data["grpc-target"].0, b"dns:///kv-nodes.shop.svc:7400");
 }
 
 /// The user may be in the backup.
