@@ -32,7 +32,7 @@ updates:
         update-types: ["version-update:semver-major"]
 
   - package-ecosystem: gomod
-    directories: [/clients/go]
+    directories: [/clients/go, /examples/grpc/go]
     schedule: {interval: monthly}
     commit-message: {prefix: deps}
     groups:
@@ -40,7 +40,7 @@ updates:
         update-types: [minor, patch]
 
   - package-ecosystem: maven
-    directories: [/clients/java, /examples/kafka]
+    directories: [/clients/java, /examples/grpc/java, /examples/kafka]
     schedule: {interval: monthly}
     commit-message: {prefix: deps}
     groups:
@@ -52,7 +52,7 @@ updates:
         update-types: ["version-update:semver-major", "version-update:semver-minor"]
 
   - package-ecosystem: pip
-    directories: [/clients/python, /examples/celery, /scripts/schemathesis]
+    directories: [/clients/python, /examples/celery, /examples/grpc/python, /scripts/schemathesis]
     schedule: {interval: monthly}
     commit-message: {prefix: deps}
     groups:

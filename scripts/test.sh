@@ -24,7 +24,7 @@ bench
 models
 bugs
 counts      valgrind
-clients     go java node python clients
+clients     go java node python clients grpcurl stubs
 operator    cluster kubernetes
 simulation
 faults      root ip nft
@@ -38,7 +38,7 @@ programs    root jq go java node python redis netcat nginx chromium openssl grpc
 api         python
 console     node chromium
 docker      docker
-kubernetes  cluster go versitygw kubernetes
+kubernetes  cluster go python versitygw kubernetes
 upgrade     cluster go versitygw kubernetes
 torture     root ip nft
 fuzz        nightly
@@ -126,7 +126,7 @@ prepare() {
     local need program system=() downloads=()
     for need in $(needs "$@"); do
         case $need in
-            azurite | clients | docker | grpcurl | kubernetes | libraries | suites | versitygw) downloads+=("$need") ;;
+            azurite | clients | docker | grpcurl | kubernetes | libraries | stubs | suites | versitygw) downloads+=("$need") ;;
             *) system+=("$need") ;;
         esac
     done
@@ -137,6 +137,7 @@ prepare() {
             clients) clients/build.sh ;;
             docker) e2e/docker/engine.sh --prepare ;;
             kubernetes) e2e/cluster/cluster build ;;
+            stubs) examples/grpc/build.sh "$CARGO_TARGET_DIR/grpc" ;;
             suites)
                 bench/valkey.sh >/dev/null
                 e2e/clients/prepare.sh python-suites suites >/dev/null

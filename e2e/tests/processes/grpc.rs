@@ -2,9 +2,11 @@
 //!
 //! ```text
 //!   fields     each field of each request is obeyed or rejected
+//!   stubs      the examples of the page on gRPC, in Python, Go, Java and grpcurl
 //! ```
 
 mod fields;
+mod stubs;
 
 use std::collections::BTreeSet;
 
