@@ -90,10 +90,10 @@ bring_images() {
     echo "$stamp" >"$cache/images/on-cluster"
 }
 
-# Builds and loads the image that only scenario 33 needs.
-bring_celery_image() {
+# Builds and loads an image that only one scenario needs.
+bring_example_image() {
     local archive
-    archive=$(scripts/images.sh trilith-celery)
+    archive=$(scripts/images.sh "$1")
     "$cluster" load "$archive"
 }
 
@@ -180,7 +180,8 @@ main() {
     eval "$("$cluster" env)"
     if ! is_existing; then
         bring_images
-        [[ $# -gt 0 && " $* " != *" 33 "* ]] || bring_celery_image
+        [[ $# -gt 0 && " $* " != *" 33 "* ]] || bring_example_image trilith-celery
+        [[ $# -gt 0 && " $* " != *" 34 "* ]] || bring_example_image trilith-grpc
         [ "${1:-}" != upgrade ] || bring_previous_images
         [ "$keep" != yes ] || clear_up
     fi

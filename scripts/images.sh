@@ -4,7 +4,7 @@
 #   scripts/images.sh [--tag TAG] [--revision R] [--binaries FOLDER | --profile dist] [--out FOLDER] [IMAGE...]
 #
 # IMAGE is trilith-node, trilith-operator, trilith or trilith-shop (default: all four), or
-# trilith-workload-checker, which is for tests, or trilith-celery for examples/celery, which has its own
+# trilith-workload-checker, which is for tests, or trilith-celery and trilith-grpc for the examples with their own
 # Dockerfile. The paths of the archives are printed, one per line. Another
 # revision than that of the commit gives an image with another digest. The images are named
 # local.test/IMAGE:TAG. This host does not exist, so a cluster never tries to pull a missing image.
@@ -25,7 +25,7 @@ binaries=
 revision=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 out=${XDG_CACHE_HOME:-$HOME/.cache}/trilith/images
 selected=()
-wants_celery=
+examples=()
 
 say() { printf 'images: %s\n' "$*" >&2; }
 fail() {
@@ -44,14 +44,14 @@ while [ $# -gt 0 ]; do
             selected+=("$1")
             shift
             ;;
-        trilith-celery)
-            wants_celery=yes
+        trilith-celery | trilith-grpc)
+            examples+=("$1")
             shift
             ;;
         *) fail "$1 is not a known image; choose trilith-node, trilith-operator, trilith or trilith-shop" ;;
     esac
 done
-[ ${#selected[@]} -gt 0 ] || [ -n "$wants_celery" ] || selected=(trilith-node trilith-operator trilith trilith-shop)
+[ ${#selected[@]} -gt 0 ] || [ ${#examples[@]} -gt 0 ] || selected=(trilith-node trilith-operator trilith trilith-shop)
 
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 # Files in an image have the time of the commit, so that the same commit gives the same layers.
@@ -86,13 +86,17 @@ gather() {
     done
 }
 
-# Builds examples/celery. With micromamba, this needs no registry.
-celery() {
-    local name=$registry/trilith-celery:$tag context=examples/celery
-    say "building trilith-celery"
+# Builds the image of an example in Python. With micromamba, this needs no registry.
+example() {
+    local name=$registry/$1:$tag context=$work/$1 built=${CARGO_TARGET_DIR:-target}/grpc
+    say "building $1"
+    cp -r "examples/${1#trilith-}" "$context"
+    if [ "$1" = trilith-grpc ]; then
+        examples/grpc/build.sh "$built" python go
+        cp -r "$built"/{python,go,python/requirements.txt} "$context"
+    fi
     if command -v micromamba >/dev/null && command -v dpkg-query >/dev/null; then
-        context=$work/celery
-        celery_context "$context"
+        replace_base_image "$context"
     fi
     if [ "$builder" = docker ]; then
         docker buildx build --load --tag "$name" "$context" >&2
@@ -101,15 +105,14 @@ celery() {
         build_with build --quiet --isolation chroot --tag "$name" "$context" >/dev/null
         build_with push --quiet --disable-compression "$name" "docker-archive:$work/image.tar:$name"
     fi
-    finished trilith-celery
+    finished "$1"
 }
 
-# Copies the example to a folder. Files from conda-forge and pip replace FROM and RUN of its Dockerfile.
-celery_context() {
+# Files from conda-forge and pip replace FROM and RUN of the Dockerfile in a folder.
+replace_base_image() {
     local folder=$1 python from to=$1/root/usr/local
     python=$(scripts/prebuilt.sh python3.13)
     from=${python%/bin/*}
-    cp -r examples/celery "$folder"
     base_files "$folder/root"
     mkdir -p "$to"/{bin,lib}
     strip -o "$to/bin/python" "$python"
@@ -203,5 +206,7 @@ else
     command -v buildah >/dev/null || fail "this needs Docker with buildx, or buildah: install one of them, and run this again"
     builder=buildah
 fi
-[ -z "$wants_celery" ] || celery
+for image in ${examples[@]+"${examples[@]}"}; do
+    example "$image"
+done
 [ ${#selected[@]} -eq 0 ] || "with_$builder"

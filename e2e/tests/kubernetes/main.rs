@@ -17,6 +17,7 @@ mod emergencies;
 mod faults;
 mod fence;
 mod full_volume;
+mod grpc_stubs;
 mod lost_claim;
 mod lost_machine;
 mod lost_namespace;
@@ -82,7 +83,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 33] = [
+static SCENARIOS: [Scenario; 34] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -116,6 +117,7 @@ static SCENARIOS: [Scenario; 33] = [
     scenario(31, "lost-zone", Machines, |stage| Box::pin(lost_zone::run(stage))),
     scenario(32, "rotation", Machines, |stage| Box::pin(rotation::run(stage))),
     scenario(33, "celery", Api, |stage| Box::pin(celery::run(stage))),
+    scenario(34, "grpc-stubs", Machines, |stage| Box::pin(grpc_stubs::run(stage))),
 ];
 
 /// These run only on request, by their names.
