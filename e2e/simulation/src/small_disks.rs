@@ -103,7 +103,10 @@ impl Scenario {
         create_table(&admin, TABLE, before, false).await?;
         write_all(&table, 0).await?;
         // The metadata needs a majority without the follower, and all replicas must have the writes.
-        sleep(SILENCE).await;
+        sleep(SILENCE / 2).await;
+        // The commit index is synced with the next write. Without one, a crash could hide the last keys.
+        table.put(key(0), value(0), PutOptions::default()).await?;
+        sleep(SILENCE / 2).await;
         let used_bytes = self.disks.iter().map(|disk| disk.used_bytes()).max().unwrap_or_default();
         self.disks.iter().for_each(|disk| disk.total_bytes.store(used_bytes * 4 / 3, Ordering::Relaxed));
 
