@@ -15,8 +15,8 @@ const TABLE: &str = "default";
 const DISK_MIB: u64 = 256;
 const DATA_MIB: usize = 96;
 const FREE_BYTES: u64 = (DISK_MIB << 20) / 4;
-/// A snapshot takes days at this rate.
-const CRAWL: &str = "1KiB";
+/// The lowest rate of snapshots. `DATA_MIB` take more than a minute.
+const CRAWL: &str = "1MiB";
 const FULL_SPEED: &str = "200MiB";
 /// Short, to meet steps that take only a moment.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -110,7 +110,7 @@ async fn other_replicas_serve_in_place_of_one_that_waits_for_its_snapshot() -> a
     cluster.await_meta_voters().await?;
     let client = cluster.client()?;
     let table = client.table(TABLE);
-    let keys = bulk_data::write(&table, 4).await?;
+    let keys = bulk_data::write(&table, DATA_MIB / 3).await?;
     let leader = cluster.leader_of(cluster.partition_of(TABLE, b"key").await?).await?;
     let follower = (leader + 1) % 3;
     cluster.stop(follower).await?;
@@ -122,8 +122,9 @@ async fn other_replicas_serve_in_place_of_one_that_waits_for_its_snapshot() -> a
         Ok(())
     })
     .await?;
-    for _ in 0..16 {
-        bulk_data::write(&table, 4).await?;
+    // The leader keeps entries until a snapshot would be smaller.
+    for _ in 0..8 {
+        bulk_data::write(&table, DATA_MIB / 3).await?;
     }
     set_snapshot_rate(&cluster, CRAWL).await?;
     cluster.start(follower).await?;
