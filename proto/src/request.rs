@@ -136,7 +136,12 @@ impl PartitionRequest {
 
     /// See [`OperationKind::may_span_partitions`].
     pub fn may_span_partitions(&self) -> bool {
-        self.operation().is_some_and(OperationKind::may_span_partitions)
+        self.non_atomic_batch().is_some()
+    }
+
+    /// The operation, if it is a batch whose parts may be in several partitions.
+    pub fn non_atomic_batch(&self) -> Option<&OperationKind> {
+        self.operation().filter(|operation| operation.may_span_partitions())
     }
 
     /// Whether the request is a Redis command that may wait for a change of its keys.

@@ -68,7 +68,6 @@ impl Router {
 }
 
 fn may_succeed_in_part(request: &PartitionRequest) -> bool {
-    let has_others =
-        |batch: &OperationKind| batch.may_span_partitions() && !batch.inner().all(OperationKind::may_grow);
-    request.execute().is_some() || request.operation().is_some_and(has_others)
+    let has_others = |batch: &OperationKind| !batch.inner().all(OperationKind::may_grow);
+    request.execute().is_some() || request.non_atomic_batch().is_some_and(has_others)
 }

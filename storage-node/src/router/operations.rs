@@ -372,7 +372,7 @@ impl Router {
             return None;
         }
         let partition = self.map().owner_of(prepared.table.id, prepared.bucket()?)?.id;
-        let batch = request.operation().filter(|batch| batch.may_span_partitions());
+        let batch = request.non_atomic_batch();
         let responses = batch.map_or(1, |batch| batch.inner().count().max(1));
         let (retry, number) =
             self.numbering.next(partition, prepared.permit.user(), responses, request.may_block());

@@ -107,7 +107,7 @@ pub(super) fn count_attempt(request: &mut PartitionRequest) {
 /// non-atomic batch, reads and failed writes run again, so they must not share a key with another write. With a
 /// request id, the partition detects that itself.
 pub(super) fn is_retried_by_node(request: &PartitionRequest) -> bool {
-    let batch = request.operation().filter(|batch| batch.may_span_partitions());
+    let batch = request.non_atomic_batch();
     let is_repeatable = |retry: &Retry| {
         retry.of_request_id || retry.of_node && batch.is_none_or(OperationKind::has_distinct_keys)
     };
@@ -133,7 +133,7 @@ pub(super) fn after_unknown(
 ) -> Result<PartitionResponse, Failure> {
     let mut response =
         result.map_err(|failure| if failure.is_final() { failure } else { unknown.clone() })?;
-    if let Some(operations) = request.operation().filter(|batch| batch.may_span_partitions())
+    if let Some(operations) = request.non_atomic_batch()
         && let Some(ResultKind::Batch(batch)) = response.result_mut()
     {
         for (result, _) in

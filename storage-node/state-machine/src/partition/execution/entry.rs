@@ -81,8 +81,7 @@ impl EntryBuilder<'_> {
             WriteRequest::Operation { request, .. } => request,
             WriteRequest::Expire(keys) => return self.expire(keys),
         };
-        let operation = request.operation();
-        if operation.is_some_and(OperationKind::may_span_partitions) {
+        if request.may_span_partitions() {
             return self.batch(request);
         }
         let retry = request.retry.as_ref().filter(|_| may_change_data(request));
@@ -93,7 +92,7 @@ impl EntryBuilder<'_> {
         if let Some(response) = self.admit(retry, bucket)? {
             return Ok(response);
         }
-        match (&request.content, operation) {
+        match (&request.content, request.operation()) {
             (Some(RequestKind::Execute(execute)), _) => self.execute(execute, retry),
             (Some(RequestKind::Clear(clear)), _) => self.clear(clear, retry),
             (_, Some(operation)) if self.owns_keys(operation) => self.operation(request, operation, retry),
