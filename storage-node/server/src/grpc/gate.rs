@@ -14,7 +14,6 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use proto::v1::{Failure, Reason};
-use state_machine::meta::MapCache;
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
 use storage_node::security::access::{Action, Caller, Transport};
@@ -172,9 +171,8 @@ impl GatedRoutes {
     /// Completes when the cluster has got a further node.
     pub async fn node_added(&self) {
         if let Ok(mut map) = self.0.0.operations.member().map(|member| member.router.watch_map()) {
-            let ids = |map: &Arc<MapCache>| map.map().nodes.keys().copied().collect::<BTreeSet<_>>();
-            let known = ids(&map.borrow());
-            if map.wait_for(|map| !ids(map).is_subset(&known)).await.is_ok() {
+            let known: BTreeSet<_> = map.borrow().map().nodes.keys().copied().collect();
+            if map.wait_for(|map| map.map().nodes.keys().any(|node| !known.contains(node))).await.is_ok() {
                 return;
             }
         }

@@ -168,7 +168,7 @@ fn content(content: ContentKind, value: &[u8]) -> Check {
             .map(|why| format!("is JSON, but the value is not: {why}")),
         _ => None,
     };
-    problem.map_or(Ok(()), |problem| reject_if(true, "content", &problem))
+    problem.map_or(Ok(()), |problem| reject("content", &problem))
 }
 
 /// 0 stands for the default.
@@ -176,11 +176,15 @@ fn within(value: u64, range: RangeInclusive<u64>, field: &str) -> Check {
     if value == 0 || range.contains(&value) {
         return Ok(());
     }
-    reject_if(true, field, &format!("must be from {} to {}", range.start(), range.end()))
+    reject(field, &format!("must be from {} to {}", range.start(), range.end()))
 }
 
 fn reject_if(is_invalid: bool, field: &str, problem: &str) -> Check {
-    if is_invalid { Err(Violation { field: field.to_owned(), problem: problem.to_owned() }) } else { Ok(()) }
+    if is_invalid { reject(field, problem) } else { Ok(()) }
+}
+
+fn reject(field: &str, problem: &str) -> Check {
+    Err(Violation { field: field.to_owned(), problem: problem.to_owned() })
 }
 
 fn field_of(kind: &OperationKind) -> &'static str {

@@ -257,7 +257,7 @@ impl OperationInput<'_> {
                 ));
             }
         };
-        let condition = is.map(|is| Condition { is: Some(is) });
+        let condition = is.map(Condition::from);
         let writes_value = self.value.is_some() || self.encoding.is_some() || self.ttl.is_some();
         let absent = matches!(is, Some(Is::Exists(false)));
         match self.op {

@@ -71,7 +71,7 @@ impl Conditions {
             (Some(EntityTags::Any), None) => Is::Exists(true),
             (Some(EntityTags::List(tags)), None) => Is::Version(required_version(tags)?),
         };
-        Ok(Some(Condition { is: Some(is) }))
+        Ok(Some(is.into()))
     }
 
     /// Checks the conditions of a read against the version that was found, 0 if the key does not
