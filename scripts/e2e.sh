@@ -4,6 +4,7 @@
 #
 #   scripts/e2e.sh [SCENARIO...]        numbers of scenarios; all by default
 #   scripts/e2e.sh torture
+#   scripts/e2e.sh placements           E2E_CASES selects cases by words of their names
 #   scripts/e2e.sh upgrade [REVISION]   see scripts/previous.sh
 #
 # The programs must have been built (make binaries). The results are written to target/e2e
@@ -136,8 +137,8 @@ finish() {
 
 # Prints the number of machines for these scenarios. A cluster that is kept must suit all of them.
 count_machines() {
-    if [ $# -eq 0 ] || [ "$keep" = yes ] || [[ " $* " =~ \ (30|31)\  ]]; then
-        echo 5
+    if [ $# -eq 0 ] || [ "$keep" = yes ] || [[ " $* " =~ \ (30|31|36|placements)\  ]]; then
+        echo 6
     else
         echo 4
     fi

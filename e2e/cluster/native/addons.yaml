@@ -47,6 +47,8 @@ spec:
           image: local.test/coredns:1
           imagePullPolicy: Never
           args: [-conf, /etc/coredns/Corefile]
+          # Without a request, busy nodes would starve it, and then not find each other.
+          resources: {requests: {cpu: 100m}}
           volumeMounts: [{name: config, mountPath: /etc/coredns}]
           readinessProbe: {httpGet: {path: /ready, port: 8181}, periodSeconds: 1}
       volumes: [{name: config, configMap: {name: coredns}}]
@@ -78,6 +80,16 @@ metadata: {name: fixed}
 provisioner: trilith.dev/folder
 parameters: {owner: "10001:10001"}
 allowVolumeExpansion: false
+reclaimPolicy: Delete
+volumeBindingMode: WaitForFirstConsumer
+---
+# The volumes can be used in the zone of their first pod, like the disks of a cloud.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: zonal}
+provisioner: trilith.dev/folder
+parameters: {owner: "10001:10001", topology: topology.kubernetes.io/zone}
+allowVolumeExpansion: true
 reclaimPolicy: Delete
 volumeBindingMode: WaitForFirstConsumer
 ---

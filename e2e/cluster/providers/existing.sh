@@ -27,3 +27,5 @@ cluster_kill() { refuse "kill is not allowed on an existing cluster: $1 is not c
 cluster_start() { refuse "start is not allowed on an existing cluster: $1 is not changed"; }
 cluster_cut() { refuse "cut is not allowed on an existing cluster: $1 is not changed"; }
 cluster_join() { refuse "join is not allowed on an existing cluster: $1 is not changed"; }
+cluster_hang() { refuse "hang is not allowed on an existing cluster: $1 is not changed"; }
+cluster_resume() { refuse "resume is not allowed on an existing cluster: $1 is not changed"; }

@@ -116,6 +116,14 @@ cluster_join() {
     docker exec "$1" sh -c 'while iptables -t mangle -D POSTROUTING -o eth0 -j DROP; do :; done' 2>/dev/null
 }
 
+cluster_hang() { signal_kubelet "$1" STOP; }
+cluster_resume() { signal_kubelet "$1" CONT; }
+
+signal_kubelet() {
+    require_machine "$1"
+    docker exec "$1" systemctl kill --signal "$2" kubelet
+}
+
 cluster_logs() { kind export logs "$1" --name "$kind_name" >/dev/null; }
 
 cluster_down() {

@@ -101,6 +101,17 @@ cluster_join() {
     ip link set "$(cable "$1")" up
 }
 
+cluster_hang() { signal_kubelet "$1" STOP; }
+cluster_resume() { signal_kubelet "$1" CONT; }
+
+signal_kubelet() {
+    local pid
+    require_machine "$1"
+    for pid in $(members "$(tracking)/$group_root/$1/daemons"); do
+        [ "$(cat "/proc/$pid/comm" 2>/dev/null)" != kubelet ] || kill "-$2" "$pid"
+    done
+}
+
 cluster_logs() {
     [ -d "$run/logs" ] || fail "no cluster is running"
     mkdir -p "$1"

@@ -21,6 +21,10 @@ const ownerParameter = "owner"
 // The parameter of a storage class whose volumes can fill up. Each is a tmpfs with the size of its claim.
 const limitedParameter = "limited"
 
+// The parameter of a storage class for the label that machines must share with the first one to use a
+// volume. Default: the host name.
+const topologyParameter = "topology"
+
 // Only the owner and its group can access a volume.
 const folderMode = 0o770
 
@@ -28,11 +32,13 @@ const folderMode = 0o770
 // information.
 type folders struct {
 	root string
+	// labels returns the labels of a machine.
+	labels func(ctx context.Context, machine string) (map[string]string, error)
 }
 
 // Provision creates a folder for a claim. It is idempotent: another call for the same claim keeps
 // the existing folder.
-func (f *folders) Provision(_ context.Context, options controller.ProvisionOptions) (*corev1.PersistentVolume, controller.ProvisioningState, error) {
+func (f *folders) Provision(ctx context.Context, options controller.ProvisionOptions) (*corev1.PersistentVolume, controller.ProvisioningState, error) {
 	uid, gid, err := owner(options.StorageClass.Parameters[ownerParameter])
 	if err != nil {
 		return nil, controller.ProvisioningFinished, fmt.Errorf("storage class %s: %w", options.StorageClass.Name, err)
@@ -51,10 +57,18 @@ func (f *folders) Provision(_ context.Context, options controller.ProvisionOptio
 	}
 	var affinity *corev1.VolumeNodeAffinity
 	if machine := options.SelectedNodeName; machine != "" {
-		// The storage class waits for the first pod, like those of local disks. The volume can
-		// then only be used on the machine of that pod.
+		// The storage class waits for the first pod. The volume can then only be used on the machine
+		// of that pod, or in its zone.
+		key, value := corev1.LabelHostname, machine
+		if topology := options.StorageClass.Parameters[topologyParameter]; topology != "" {
+			labels, err := f.labels(ctx, machine)
+			if err != nil {
+				return nil, controller.ProvisioningFinished, err
+			}
+			key, value = topology, labels[topology]
+		}
 		terms := []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{
-			{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{machine}},
+			{Key: key, Operator: corev1.NodeSelectorOpIn, Values: []string{value}},
 		}}}
 		affinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: terms}}
 	}

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
@@ -61,7 +62,11 @@ func run() error {
 	claims := shared.Core().V1().PersistentVolumeClaims().Informer()
 	volumes := shared.Core().V1().PersistentVolumes().Informer()
 	growth := newGrowth(client, claims, volumes)
-	provisioning := controller.NewProvisionController(ctx, client, provisionerName, &folders{root: *root},
+	labels := func(ctx context.Context, name string) (map[string]string, error) {
+		machine, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+		return machine.GetLabels(), err
+	}
+	provisioning := controller.NewProvisionController(ctx, client, provisionerName, &folders{root: *root, labels: labels},
 		controller.ClaimsInformer(claims), controller.VolumesInformer(volumes),
 		// Only one provisioner runs per cluster.
 		controller.LeaderElection(false))

@@ -53,6 +53,11 @@ pub async fn reconnect(machine: &str) -> anyhow::Result<MachineResult> {
     Ok(run_cluster_command(&["join", machine]).await?.0)
 }
 
+/// Suspends the kubelet of a machine. Its containers keep running.
+pub async fn hang_kubelet(machine: &str) -> anyhow::Result<MachineResult> {
+    Ok(run_cluster_command(&["hang", machine]).await?.0)
+}
+
 impl Kubernetes {
     /// The address at which pods reach servers that the tests start beside the cluster.
     pub async fn test_address(&self) -> anyhow::Result<IpAddr> {
@@ -74,6 +79,7 @@ impl Kubernetes {
         // This fails if the machine is running. If it is not, it will not become ready.
         let _ = start(machine).await;
         reconnect(machine).await?;
+        run_cluster_command(&["resume", machine]).await?;
         Ok(())
     }
 

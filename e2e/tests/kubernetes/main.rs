@@ -1,7 +1,7 @@
 //! Runs the scenarios on a real Kubernetes cluster, in order, and prints a table of results.
 //!
 //! `scripts/e2e.sh` runs them after it has started a cluster. Arguments select scenarios by number, or
-//! `torture` or `upgrade`.
+//! `placements`, `torture` or `upgrade`.
 
 mod application;
 mod backup;
@@ -27,6 +27,7 @@ mod network_cut;
 mod operator_upgrade;
 mod out_of_memory;
 mod outside;
+mod placements;
 mod rejected_pods;
 mod replaced_machine;
 mod restart;
@@ -58,7 +59,7 @@ use futures::FutureExt as _;
 use self::Access::{Api, Machines, Volumes};
 
 /// The timeout of a whole scenario. It only ends hangs.
-const SCENARIO_TIMEOUT: Duration = Duration::from_mins(30);
+const SCENARIO_TIMEOUT: Duration = Duration::from_mins(90);
 
 type Run = for<'a> fn(&'a mut Stage) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
 
@@ -121,7 +122,8 @@ static SCENARIOS: [Scenario; 34] = [
 ];
 
 /// These run only on request, by their names.
-static ON_REQUEST: [Scenario; 2] = [
+static ON_REQUEST: [Scenario; 3] = [
+    scenario(0, "placements", Volumes, |stage| Box::pin(placements::run(stage))),
     scenario(0, "torture", Machines, |stage| Box::pin(torture::run(stage))),
     scenario(0, "upgrade", Api, |stage| Box::pin(upgrade::run(stage))),
 ];
@@ -161,7 +163,9 @@ fn selected(arguments: impl Iterator<Item = String>) -> anyhow::Result<Vec<&'sta
         let all = SCENARIOS.len();
         numbers.insert(
             known
-                .with_context(|| format!("{argument:?} is not torture, upgrade or one of 1 to {all}"))?
+                .with_context(|| {
+                    format!("{argument:?} is not placements, torture, upgrade or one of 1 to {all}")
+                })?
                 .number,
         );
     }
