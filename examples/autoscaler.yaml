@@ -10,7 +10,7 @@ metadata:
   name: orders
 spec:
   scaleTargetRef:
-    apiVersion: kv.trilith.dev/v1alpha1
+    apiVersion: kv.trilith.dev/v1beta1
     kind: KVCluster
     name: orders
   # At least the replicas of each table, and enough nodes for all data: the autoscaler knows neither.

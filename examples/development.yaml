@@ -1,6 +1,6 @@
 # One small node for a laptop, without replication. The cluster is unavailable while the node restarts.
 # Deleting the resources deletes the data.
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVCluster
 metadata:
   name: dev
@@ -24,7 +24,7 @@ spec:
   claimRetention:
     whenDeleted: Delete
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: dev-default

@@ -1,7 +1,7 @@
 # The team in the namespace "billing" uses the cluster "orders" in the namespace "shop".
 #
 # The owner of the cluster declares the user, its rights, and the namespace that may get its Secret.
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: invoices

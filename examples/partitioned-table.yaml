@@ -4,7 +4,7 @@
 #   kubectl apply -f examples/smallest.yaml -f examples/partitioned-table.yaml
 
 # [example]
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: carts

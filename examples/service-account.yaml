@@ -6,7 +6,7 @@ metadata:
   name: report
   namespace: shop
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: report

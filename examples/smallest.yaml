@@ -5,7 +5,7 @@
 #   kubectl wait --for=condition=Ready kvcluster/orders kvtable/default
 
 # [example]
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVCluster
 metadata:
   name: orders
@@ -13,7 +13,7 @@ spec:
   pools:
   - name: main
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: default

@@ -1,15 +1,15 @@
 # Six nodes in three zones, with one pool per zone. The replicas of a partition are in different zones,
-# so the cluster survives the loss of a zone. Each pool can be scaled separately. The names of the zones
+# so the cluster survives the loss of a zone. The pools share `replicas` evenly. The names of the zones
 # are the values of the label topology.kubernetes.io/zone on your machines.
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVCluster
 metadata:
   name: sessions
 spec:
+  replicas: 6
   pools:
   - name: a
     zone: zone-1
-    replicas: 2
     resources: &resources
       requests: { cpu: "1", memory: 4Gi }
       limits: { memory: 4Gi }
@@ -18,17 +18,15 @@ spec:
       # storageClassName: fast
   - name: b
     zone: zone-2
-    replicas: 2
     resources: *resources
     storage: *storage
   - name: c
     zone: zone-3
-    replicas: 2
     resources: *resources
     storage: *storage
   # Caches and buffers are sized from the memory limit above: see docs/operating/tuning.md.
-  engine:
-    compression: Zstd
+  config:
+    compression: zstd
   updates:
     timeout: 15m
   # Plans are shown in the status and must be approved: see docs/operating/operator.md.
@@ -47,7 +45,7 @@ spec:
         matchLabels:
           uses: sessions
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: sessions

@@ -5,7 +5,7 @@
 #
 #   kubectl apply -f examples/user.yaml
 #   kubectl exec deployment/checkout -- trilith put b 2
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: checkout

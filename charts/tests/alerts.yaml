@@ -30,25 +30,37 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="TrilithCriticalProblem", kind="no_metadata_leader"}', value: 1}
-  - name: An invalid spec has its own alert, and hides no other.
+  - name: A stalled cluster has its own alert, and hides no other.
     interval: 1m
     input_series:
-      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="serving", type="Ready", reason="Invalid"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="serving", type="Stalled", reason="Invalid"}', values: 1x40}
       - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="serving", type="Available", reason="AsDeclared"}', values: 1x40}
-      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="degraded", type="Ready", reason="Invalid"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="degraded", type="Stalled", reason="Invalid"}', values: 1x40}
       - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="degraded", type="Degraded", reason="PodFailing"}', values: 1x40}
-      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="unknown", type="Ready", reason="Invalid"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="unknown", type="Stalled", reason="Invalid"}', values: 1x40}
       - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="unknown", type="Available", reason="Invalid"}', values: -1x40}
-      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="valid", type="Ready", reason="PodFailing"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="valid", type="Stalled", reason="AsDeclared"}', values: 0x40}
     promql_expr_test:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 35m
         exp_samples:
-          - {labels: '{alertname="TrilithInvalidSpec", cluster="serving"}', value: 1}
-          - {labels: '{alertname="TrilithInvalidSpec", cluster="degraded"}', value: 1}
+          - {labels: '{alertname="TrilithStalled", cluster="serving"}', value: 1}
+          - {labels: '{alertname="TrilithStalled", cluster="degraded"}', value: 1}
           - {labels: '{alertname="TrilithDegraded", cluster="degraded"}', value: 1}
-          - {labels: '{alertname="TrilithInvalidSpec", cluster="unknown"}', value: 1}
+          - {labels: '{alertname="TrilithStalled", cluster="unknown"}', value: 1}
           - {labels: '{alertname="TrilithUnavailable", cluster="unknown"}', value: 1}
+  - name: Only a cluster that has survived the loss of a zone is expected to.
+    interval: 1m
+    input_series:
+      - {series: 'trilith_operator_cluster_survives{cluster_namespace="shop", cluster="crowded", loss="zone"}', values: 1x3 0x40}
+      - {series: 'trilith_operator_cluster_survives{cluster_namespace="shop", cluster="repaired", loss="zone"}', values: 1x3 0x15 1x30}
+      - {series: 'trilith_operator_cluster_survives{cluster_namespace="shop", cluster="one-zone", loss="zone"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_survives{cluster_namespace="shop", cluster="one-zone", loss="machine"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="TrilithZoneToleranceLost", cluster="crowded"}', value: 1}
   - name: Only a lasting lack of fault tolerance is reported, also if its reason changes.
     interval: 1m
     input_series:

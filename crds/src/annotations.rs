@@ -4,11 +4,6 @@
 pub const PAUSED: &str = "kv.trilith.dev/paused";
 /// On a `KVCluster` with manual rebalancing: the id of the approved plan, as shown in the status.
 pub const APPROVED_PLAN: &str = "kv.trilith.dev/approved-plan";
-/// On a `KVCluster`: `Required` if the operator created the cluster so. The spec has precedence.
-pub const SECURITY: &str = "kv.trilith.dev/security";
-/// On a `KVCluster`: `POOL=REPLICAS`, the scaled pool and its size when the operator last made the two
-/// fields for this size equal.
-pub const SCALED: &str = "kv.trilith.dev/scaled";
 /// On a `KVCluster`: a new value restarts all nodes, one after the other. The operator copies it to
 /// the pods.
 pub const RESTARTED_AT: &str = "kv.trilith.dev/restarted-at";

@@ -11,7 +11,7 @@ use crate::cluster::policies::Retention;
 #[derive(Debug, Clone, PartialEq, Eq, CustomResource, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "kv.trilith.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "KVBackup",
     namespaced,
     status = "KVBackupStatus",
@@ -22,14 +22,14 @@ use crate::cluster::policies::Retention;
     doc = "A backup of a KVCluster in the same namespace, to the store in its spec.backup. It is created once.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
     printcolumn(
-        name = "Complete",
+        name = "Ready",
         type_ = "string",
-        json_path = r#".status.conditions[?(@.type=="Complete")].status"#
+        json_path = r#".status.conditions[?(@.type=="Ready")].status"#
     ),
     printcolumn(
         name = "Reason",
         type_ = "string",
-        json_path = r#".status.conditions[?(@.type=="Complete")].reason"#,
+        json_path = r#".status.conditions[?(@.type=="Ready")].reason"#,
         priority = 1
     ),
     printcolumn(name = "Backup", type_ = "string", json_path = ".status.id"),
@@ -60,7 +60,7 @@ pub struct KVBackupStatus {
     /// The generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The condition Complete.
+    /// The conditions Ready, Reconciling and Stalled. Ready means that the backup is complete.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),

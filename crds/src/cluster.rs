@@ -10,19 +10,17 @@ use serde::{Deserialize, Serialize};
 use crate::switch::Switch;
 
 pub mod backup;
-pub mod engine;
 pub mod inherited_metadata;
 pub mod listeners;
 pub mod pod_template;
 pub mod policies;
 pub mod pool;
-mod scaled_pool;
 pub mod security;
 pub mod setting;
+mod size;
 pub mod status;
 
 pub use backup::{Backup, Restore};
-pub use engine::{Compression, Engine};
 pub use inherited_metadata::InheritedMetadata;
 pub use listeners::{ExternalTrafficPolicy, IpFamilyPolicy, Listeners, Service, ServiceType};
 pub use pod_template::{PodMetadata, PodTemplate};
@@ -52,7 +50,7 @@ pub const NODES_SUFFIX: &str = "-nodes";
 #[derive(Debug, Clone, PartialEq, CustomResource, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "kv.trilith.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "KVCluster",
     namespaced,
     status = "KVClusterStatus",
@@ -112,55 +110,26 @@ pub const NODES_SUFFIX: &str = "-nodes";
         "message": "set image or version, not both: version selects a tag of the operator's own image, image replaces the whole reference",
     },
     {
-        "rule": "!has(self.config) || !(has(self.engine.memory) && 'memory' in self.config) && !(has(self.engine.blockCache) && 'block_cache_bytes' in self.config) && !(self.engine.compression != 'Lz4' && 'compression' in self.config) && !(self.engine.bloomBits != 10 && 'bloom_bits' in self.config) && !(self.engine.memoryMappedReads != 'Disabled' && 'memory_mapped_reads' in self.config) && !(self.engine.backgroundBytesPerSecond != '0' && 'background_bytes_per_second' in self.config)",
-        "message": "a setting must not be in both engine and config: remove it from config",
-    },
-    {
-        "rule": "!has(oldSelf.security) || has(self.security)",
-        "message": "security cannot be removed, because the nodes would lose their certificates: set security.mode to Open",
-    },
-    {
-        "rule": "(has(self.security) && has(self.security.encryptionKey)) == (has(oldSelf.security) && has(oldSelf.security.encryptionKey))",
+        "rule": "has(self.security.encryptionKey) == has(oldSelf.security.encryptionKey)",
         "message": "security.encryptionKey can only be set when the cluster is created, because existing files stay as they are: create a new cluster, and copy the data",
     },
     {
-        "rule": "!has(self.backup) || !has(self.config) || !('backup_store' in self.config) && !(has(self.backup.credentials) && 'backup_credentials' in self.config) && !(has(self.backup.schedule) && 'backup_schedule' in self.config) && !(has(self.backup.keep) && 'backup_keep' in self.config) && !(has(self.backup.testSchedule) && 'backup_test_schedule' in self.config)",
-        "message": "a setting must not be in both backup and config: remove it from config",
-    },
-    {
-        "rule": "!has(self.restore) || has(self.restore.store) || has(self.backup) || has(self.config) && 'backup_store' in self.config",
+        "rule": "!has(self.restore) || has(self.restore.store) || has(self.backup)",
         "message": "restore needs a store: set backup.store or restore.store",
     },
     {
-        "rule": "self.pools.exists(p, has(p.replicas) ? p.replicas > 0 : !has(self.replicas) || self.replicas > 0)",
-        "message": "at least one pool needs a replica, or there is no quorum; to stop all pods and keep the data, set hibernate: Enabled",
+        "rule": "[self.pools.map(p, has(p.replicas) ? p.replicas : 0).sum() + (self.pools.all(p, has(p.replicas)) ? 0 : self.replicas)].all(nodes, nodes >= 1 && nodes <= 100)",
+        "message": "a cluster has between 1 and 100 nodes in all pools; to stop all pods and keep the data, set hibernate: Enabled",
     },
     {
-        "rule": "self.pools.map(p, has(p.replicas) ? p.replicas : has(self.replicas) ? self.replicas : 3).sum() <= 100",
-        "message": "all pools together have at most 100 replicas",
-    },
-    {
-        "rule": "!has(self.scaledPool) || self.pools.exists(p, p.name == self.scaledPool)",
-        "message": "scaledPool must be the name of a pool",
-    },
-    {
-        "rule": "size(self.pools) == 1 || self.pools.all(p, has(p.replicas) || has(self.scaledPool) && p.name == self.scaledPool)",
-        "message": "in a cluster with several pools, each pool needs its own replicas, except the one that scaledPool names",
-    },
-    {
-        "rule": "!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || size(self.pools) == 1 || has(self.scaledPool)",
-        "message": "the cluster has several pools: set spec.scaledPool to the pool that kubectl scale and autoscalers change",
-    },
-    // The operator copies a new number to the scaled pool. The rules above must accept that.
-    {
-        "rule": "!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || [self.pools.map(p, has(p.replicas) && has(self.scaledPool) && p.name != self.scaledPool ? p.replicas : 0).sum() + self.replicas].all(nodes, nodes >= 1 && nodes <= 100)",
-        "message": "a cluster can only be scaled to between 1 and 100 nodes in all pools; to stop all pods and keep the data, set hibernate: Enabled",
+        "rule": "self.replicas == oldSelf.replicas || self.pools.exists(p, !has(p.replicas)) || oldSelf.pools.exists(p, !has(p.replicas))",
+        "message": "each pool has its own replicas, so spec.replicas and kubectl scale have no effect: change the replicas of a pool, or remove them",
     },
 ]))]
 pub struct KVClusterSpec {
     /// The version to run: a tag of the image that the operator was installed with. If neither
-    /// version nor image is set, the cluster keeps the last image that was healthy on all nodes,
-    /// initially the operator's default.
+    /// version nor image is set, the cluster runs the image that it last had without them, initially
+    /// the operator's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]*$"), length(max = 128))]
     pub version: Option<String>,
@@ -184,26 +153,20 @@ pub struct KVClusterSpec {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
     )]
     pub pools: Vec<Pool>,
-    /// The number of nodes of the only pool, or of the one that scaledPool names. kubectl scale and
-    /// autoscalers change this field, and the operator fills it in. If the pool has replicas too, the
-    /// operator copies a change of one field to the other, so a manifest must not contain both.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The number of nodes in the pools that have no replicas of their own. It is divided evenly
+    /// among them. kubectl scale and autoscalers change this field.
+    #[serde(default = "default_replicas")]
     #[schemars(range(min = 0, max = 100))]
-    pub replicas: Option<i32>,
-    /// The pool that kubectl scale and autoscalers change, if there are several.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 20))]
-    pub scaled_pool: Option<String>,
+    pub replicas: i32,
     /// How strictly nodes are spread over zones and machines: Preferred starts a node also if it
     /// has to share a machine. Required does not start it then. Nodes that already run are not
     /// restarted. Pools with their own topologySpreadConstraints are not affected.
     #[serde(default)]
     pub spread: Spread,
 
-    /// Encryption and authentication. Default: Required for new clusters; a cluster that was always open
-    /// stays Open.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub security: Option<Security>,
+    /// Encryption and authentication.
+    #[serde(default)]
+    pub security: Security,
     /// Backups of the cluster. A cluster without tables first restores the newest data of its namespace and
     /// name, if the store has any. It is not Ready until then. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -215,17 +178,14 @@ pub struct KVClusterSpec {
     /// Listeners for clients, and their Service.
     #[serde(default)]
     pub listeners: Listeners,
-    /// Storage engine settings: memory, caches and data files.
-    #[serde(default)]
-    pub engine: Engine,
-    /// Further settings of the storage nodes by name, such as max_value_bytes: 1MiB. If a node
-    /// cannot apply a changed setting at runtime, the nodes are restarted one at a time.
+    /// Settings of the storage nodes by name, such as compression: zstd. If a node cannot apply a
+    /// changed setting at runtime, the nodes are restarted one at a time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend(
         "maxProperties" = 64,
         "x-kubernetes-validations" = [{
-            "rule": "self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'plaintext_clients', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))",
-            "message": "data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates, security and plaintext_clients use spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance",
+            "rule": "self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'backup_store', 'backup_credentials', 'backup_schedule', 'backup_keep', 'backup_test_schedule', 'certificates', 'encryption_key', 'security', 'plaintext_clients', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))",
+            "message": "data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for the store, credentials, schedules and retention of backups use spec.backup, for certificates, encryption_key, security and plaintext_clients spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance",
         }],
     ))]
     pub config: BTreeMap<String, SettingValue>,
@@ -276,14 +236,12 @@ impl KVClusterSpec {
             image_pull_policy: ImagePullPolicy::default(),
             image_pull_secrets: Vec::new(),
             pools,
-            replicas: None,
-            scaled_pool: None,
+            replicas: default_replicas(),
             spread: Spread::default(),
-            security: None,
+            security: Security::default(),
             backup: None,
             restore: None,
             listeners: Listeners::default(),
-            engine: Engine::default(),
             config: BTreeMap::new(),
             pod_disruption_budget: Switch::Enabled,
             updates: UpdatePolicy::default(),
@@ -297,4 +255,8 @@ impl KVClusterSpec {
             inherited_metadata: InheritedMetadata::default(),
         }
     }
+}
+
+fn default_replicas() -> i32 {
+    3
 }

@@ -31,15 +31,17 @@ macro_rules! names {
 }
 
 names! {
-    /// The type of a condition. A `KVTable` has `Ready`, `Progressing` and `Degraded`, a `KVUser` only
-    /// `Ready`, and a `KVBackup` only `Complete`.
+    /// The type of a condition. All resources have the first three, as kstatus defines them: see [`Progress`].
+    /// A `KVTable` also has `Degraded`.
     ConditionType {
-        /// The cluster matches its spec: all nodes are ready and all partitions have all replicas.
+        /// The current spec is applied, and the resource works.
         Ready,
+        /// The operator works towards the spec, or waits for something that needs no person.
+        Reconciling,
+        /// The operator cannot continue without a person.
+        Stalled,
         /// All partitions accept writes and linearizable reads.
         Available,
-        /// The operator is changing the cluster to match its spec.
-        Progressing,
         /// Something is broken or missing that existed before.
         Degraded,
         /// All partitions keep a majority if any one machine fails.
@@ -52,8 +54,6 @@ names! {
         BackedUp,
         /// The cluster has restored its saved data, or there is none to restore.
         Restored,
-        /// The backup is complete.
-        Complete,
     }
 }
 
@@ -164,6 +164,8 @@ names! {
         /// A pod cannot start. The message says whether the image, scheduling or a crash is the
         /// cause.
         PodFailing,
+        /// A new pod waits for a machine or a volume. After `updates.timeout`, the reason is `Blocked`.
+        PodPending,
         /// Another `KVTable` owns the table of this name.
         NameTaken,
         /// There is no `KVCluster` of this name.
@@ -224,6 +226,64 @@ pub struct Finding {
     pub message: String,
 }
 
+/// How far the operator is with the spec of a resource. Helm, Flux and other users of kstatus read this from
+/// the conditions `Ready`, `Reconciling` and `Stalled`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Progress {
+    /// Nothing is left to do.
+    Done,
+    /// The operator works, or waits for something that needs no person.
+    Reconciling(Reason, String),
+    /// The operator cannot continue without a person. Tools report a failure at once.
+    Stalled(Reason, String),
+    /// The operator waits on request, or for a maintenance window.
+    Suspended(Reason, String),
+}
+
+impl Progress {
+    /// The reason and the message, unless nothing is left to do.
+    pub fn cause(&self) -> Option<(Reason, &str)> {
+        match self {
+            Self::Done => None,
+            Self::Reconciling(reason, message)
+            | Self::Stalled(reason, message)
+            | Self::Suspended(reason, message) => Some((*reason, message)),
+        }
+    }
+
+    /// The conditions `Ready`, `Reconciling` and `Stalled`. `health` is what `Ready` says once nothing is left
+    /// to do. A resource that does not work shows that first, because it is often the cause of the rest.
+    pub fn conditions(&self, health: Finding) -> [Finding; 3] {
+        let finding = |type_, holds: bool, (reason, message): (Reason, &str)| Finding {
+            type_,
+            status: holds.into(),
+            reason,
+            message: message.to_owned(),
+        };
+        let ready = match self.cause().filter(|_| health.status == ConditionStatus::True) {
+            Some(cause) => finding(ConditionType::Ready, false, cause),
+            None => health,
+        };
+        let is_stalled = matches!(self, Self::Stalled(..));
+        let work =
+            self.cause().filter(|_| !is_stalled).unwrap_or((Reason::Idle, "no operation is in progress"));
+        let obstacle =
+            self.cause().filter(|_| is_stalled).unwrap_or((Reason::AsDeclared, "there is no obstacle"));
+        [
+            ready,
+            finding(ConditionType::Reconciling, matches!(self, Self::Reconciling(..)), work),
+            finding(ConditionType::Stalled, is_stalled, obstacle),
+        ]
+    }
+}
+
+impl Finding {
+    /// The condition `Ready`.
+    pub fn ready(holds: bool, reason: Reason, message: impl Into<String>) -> Self {
+        Self { type_: ConditionType::Ready, status: holds.into(), reason, message: message.into() }
+    }
+}
+
 /// The maximum length of a condition's message in the API server.
 const MAX_MESSAGE_LEN: usize = 32_768;
 
@@ -280,6 +340,19 @@ mod tests {
         let turned = merge_conditions(&same, &[finding(true, Reason::AsDeclared)], 2, at(300));
         assert_eq!(turned[0].last_transition_time, Time(at(300)));
         assert_eq!(merge_conditions(&turned, &[finding(true, Reason::AsDeclared)], 2, at(400)), turned);
+    }
+
+    #[test]
+    fn a_resource_is_ready_only_if_it_works_and_nothing_is_left_to_do() {
+        let holds = |progress: Progress, works| {
+            let conditions = progress.conditions(finding(works, Reason::AsDeclared));
+            conditions.map(|condition| condition.status == ConditionStatus::True)
+        };
+        assert_eq!(holds(Progress::Done, true), [true, false, false]);
+        assert_eq!(holds(Progress::Done, false), [false, false, false]);
+        assert_eq!(holds(Progress::Reconciling(Reason::Rolling, String::new()), true), [false, true, false]);
+        assert_eq!(holds(Progress::Stalled(Reason::RolledBack, String::new()), true), [false, false, true]);
+        assert_eq!(holds(Progress::Suspended(Reason::Paused, String::new()), true), [false, false, false]);
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! The CustomResourceDefinitions as they are applied: derived by kube, then normalized.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool, ValidationRule,
+    CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+    ValidationRule,
 };
 use kube::CustomResourceExt;
+use serde_json::json;
 
 use crate::backup::KVBackup;
 use crate::cluster::{KVCluster, MAX_CLUSTER_NAME_LEN};
@@ -100,9 +102,17 @@ fn definition<K: CustomResourceExt>(add_rules: impl Fn(&mut JSONSchemaProps)) ->
     let schemas = definition.spec.versions.iter_mut().filter_map(|version| version.schema.as_mut());
     for schema in schemas.filter_map(|schema| schema.open_api_v3_schema.as_mut()) {
         normalize_schema(schema);
+        set_initial_status(schema);
         add_rules(schema);
     }
     definition
+}
+
+/// kstatus takes a resource without a status for ready. This one says that the operator has not seen it yet.
+fn set_initial_status(schema: &mut JSONSchemaProps) {
+    if let Some(status) = schema.properties.as_mut().and_then(|properties| properties.get_mut("status")) {
+        status.default = Some(JSON(json!({ "observedGeneration": -1 })));
+    }
 }
 
 /// Removes from a schema and all nested schemas:

@@ -7,8 +7,7 @@
 //!                            ├─ cluster/listeners.rs  listeners for clients, and their Service
 //!                            ├─ cluster/security.rs   encryption and authentication
 //!                            ├─ cluster/backup.rs     backups, and the restore of a lost cluster
-//!                            ├─ cluster/engine.rs     storage engine settings
-//!                            ├─ cluster/setting.rs    values of further node settings
+//!                            ├─ cluster/setting.rs    values of node settings
 //!                            ├─ cluster/policies.rs   updates, rebalancing, repair, access
 //!                            └─ cluster/status.rs     observed state
 //!     table.rs    KVTable   ─── table/status.rs
@@ -51,4 +50,4 @@ pub use user::{KVUser, KVUserSpec, KVUserStatus};
 /// The API group of all resources.
 pub const GROUP: &str = "kv.trilith.dev";
 /// The API version of all resources.
-pub const VERSION: &str = "v1alpha1";
+pub const VERSION: &str = "v1beta1";

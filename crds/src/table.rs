@@ -29,7 +29,7 @@ pub use values::{ValueConstraint, Values};
 #[derive(Debug, Clone, PartialEq, Eq, CustomResource, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "kv.trilith.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "KVTable",
     namespaced,
     status = "KVTableStatus",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::LocalObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, ResourceExt};
 use schemars::JsonSchema;
@@ -14,11 +15,12 @@ pub const MAX_USER_NAME_LEN: usize = 128;
 #[derive(Debug, Clone, PartialEq, Eq, CustomResource, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "kv.trilith.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "KVUser",
     namespaced,
     status = "KVUserStatus",
     derive = "PartialEq",
+    label("servicebinding.io/provisioned-service", "true"),
     shortname = "kvu",
     category = "all",
     category = "trilith",
@@ -30,7 +32,7 @@ pub const MAX_USER_NAME_LEN: usize = 128;
         json_path = r#".status.conditions[?(@.type=="Ready")].status"#,
         description = "Whether the cluster accepts the user."
     ),
-    printcolumn(name = "Secret", type_ = "string", json_path = ".status.secret"),
+    printcolumn(name = "Secret", type_ = "string", json_path = ".status.binding.name"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
@@ -162,17 +164,17 @@ pub struct KVUserStatus {
     /// The generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The condition Ready.
+    /// The conditions Ready, Reconciling and Stalled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"])
     )]
     pub conditions: Vec<Condition>,
-    /// The Secret with the keys username, password, endpoint, grpc-target, uri, redis-uri and ca.crt. If it is
+    /// The Secret with the address and the credentials, as in the Service Binding specification. If it is
     /// deleted, a generated password is rotated.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub secret: Option<String>,
+    pub binding: Option<LocalObjectReference>,
     /// When the previous password stops working, also on open connections. Absent: only the current one
     /// is valid.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -102,7 +102,10 @@ fn the_autoscaler_fits_the_smallest_cluster() {
     assert_eq!(spec["scaleTargetRef"]["name"].as_str(), cluster.metadata.name.as_deref());
     assert!(spec["minReplicas"].as_i64() >= Some(table.spec.replicas.into()));
     // Each apply of the manifest would undo what the autoscaler has set.
-    assert_eq!((cluster.spec.replicas, cluster.spec.pools[0].replicas), (None, None));
+    assert!(
+        documents("smallest.yaml")[0]["spec"]["replicas"].is_null()
+            && cluster.spec.pools[0].replicas.is_none()
+    );
 }
 
 #[test]

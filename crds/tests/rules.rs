@@ -3,10 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 use crds::cluster::status::PoolStatus;
-use crds::cluster::{
-    Backup, Certificates, Compression, EncryptionKey, Pool, RebalanceMode, Retention, Security, SecurityMode,
-    Unavailability,
-};
+use crds::cluster::{EncryptionKey, Pool, RebalanceMode, Retention, Unavailability};
 use crds::table::{Index, IndexType, TableRestore};
 use crds::table::{ValueConstraint, Values};
 use crds::{
@@ -77,47 +74,71 @@ fn a_namespace_that_has_the_secret_of_a_user_cannot_be_removed() {
 #[test]
 fn a_cluster_has_1_to_100_nodes() {
     let none = cluster("orders", vec![Pool::new("a", 0)]);
-    assert!(cluster_errors(&none, None).contains("at least one pool needs a replica"));
+    assert!(cluster_errors(&none, None).contains("between 1 and 100 nodes"));
     let many = cluster("orders", vec![Pool::new("a", 60), Pool::new("b", 41)]);
-    assert!(cluster_errors(&many, None).contains("at most 100 replicas"));
+    assert!(cluster_errors(&many, None).contains("between 1 and 100 nodes"));
 }
 
 /// The errors for a change through the scale subresource.
 fn scale_errors(before: &KVCluster, replicas: i32) -> String {
     let mut after = before.clone();
-    after.spec.replicas = Some(replicas);
+    after.spec.replicas = replicas;
     cluster_errors(&after, Some(before))
 }
 
 #[test]
 fn a_cluster_is_scaled_to_between_1_and_100_nodes() {
-    for replicas in [Some(3), None] {
-        let one = cluster("orders", vec![Pool { replicas, ..Pool::new("a", 0) }]);
-        assert_eq!([1, 100].map(|replicas| scale_errors(&one, replicas)), ["", ""]);
-        assert!(scale_errors(&one, 0).contains("set hibernate: Enabled"));
+    let one = cluster("orders", vec![Pool { replicas: None, ..Pool::new("a", 0) }]);
+    assert_eq!([1, 100].map(|replicas| scale_errors(&one, replicas)), ["", ""]);
+    assert!(scale_errors(&one, 0).contains("set hibernate: Enabled"));
 
-        let mut two = one.clone();
-        two.spec.pools.push(Pool::new("b", 40));
-        two.spec.scaled_pool = Some("a".to_owned());
-        assert_eq!([0, 60].map(|replicas| scale_errors(&two, replicas)), ["", ""]);
-        assert!(scale_errors(&two, 61).contains("between 1 and 100 nodes"));
-    }
+    let mut two = one.clone();
+    two.spec.pools.push(Pool::new("b", 40));
+    assert_eq!([0, 60].map(|replicas| scale_errors(&two, replicas)), ["", ""]);
+    assert!(scale_errors(&two, 61).contains("between 1 and 100 nodes"));
 }
 
 #[test]
-fn one_of_several_pools_is_scaled_only_if_it_is_named() {
-    let mut one = cluster("orders", vec![Pool::new("a", 3)]);
-    one.spec.replicas = Some(3);
-    let mut two = one.clone();
-    two.spec.pools.push(Pool::new("b", 3));
-    assert_eq!(cluster_errors(&two, Some(&one)), "", "the operator has filled in the field");
-    assert!(scale_errors(&two, 4).contains("set spec.scaledPool"));
-    two.spec.pools[0].replicas = None;
-    assert!(cluster_errors(&two, None).contains("each pool needs its own replicas"));
-    two.spec.scaled_pool = Some("a".to_owned());
-    assert_eq!(scale_errors(&two, 4), "");
-    two.spec.scaled_pool = Some("c".to_owned());
-    assert!(cluster_errors(&two, None).contains("must be the name of a pool"));
+fn a_scale_without_an_effect_is_rejected() {
+    let own = cluster("orders", vec![Pool::new("a", 3)]);
+    assert!(scale_errors(&own, 4).contains("kubectl scale have no effect"));
+}
+
+/// A resource as the API server stores it.
+fn stored(spec: &Value) -> Value {
+    let mut object = json!({ "metadata": { "name": "orders" }, "spec": spec });
+    fill_defaults(&schema(definitions::kvclusters()), &mut object);
+    object
+}
+
+#[test]
+fn each_change_can_be_reverted() {
+    let pool = |field: &str, value: Value| json!({ "pools": [{ "name": "a", field: value }] });
+    let top = |field: &str, value: Value| json!({ "pools": [{ "name": "a" }], field: value });
+    let specs = [
+        json!({ "pools": [{ "name": "a" }] }),
+        top("replicas", json!(5)),
+        top("security", json!({ "rotationGracePeriod": "10m" })),
+        top("security", json!({ "mode": "Open" })),
+        top("backup", json!({ "store": "s3://company/backups" })),
+        pool("replicas", json!(4)),
+        pool("storage", json!({ "size": "120Gi" })),
+    ];
+    for (before, after) in specs.iter().flat_map(|before| specs.iter().map(move |after| (before, after))) {
+        let errors = validation_errors(definitions::kvclusters(), &stored(after), Some(&stored(before)));
+        assert_eq!(errors, Vec::<String>::new(), "from {before} to {after}");
+    }
+    assert_eq!(stored(&specs[2])["spec"]["security"]["mode"], "Required");
+}
+
+/// kstatus takes a resource without a status for ready.
+#[test]
+fn a_new_resource_has_a_status_that_is_older_than_its_spec() {
+    for definition in definitions::all() {
+        let mut object = json!({});
+        fill_defaults(&schema(definition), &mut object);
+        assert_eq!(object["status"]["observedGeneration"], -1);
+    }
 }
 
 #[test]
@@ -140,38 +161,6 @@ fn a_version_and_an_image_exclude_each_other() {
 }
 
 #[test]
-fn memory_and_rates_have_minimum_values() {
-    let good = cluster("orders", vec![Pool::new("a", 3)]);
-    let of = |memory: Option<&str>, cache: Option<&str>, rate: &str| {
-        let mut cluster = good.clone();
-        cluster.spec.engine.memory = memory.map(ByteQuantity::new);
-        cluster.spec.engine.block_cache = cache.map(ByteQuantity::new);
-        cluster.spec.engine.background_bytes_per_second = ByteQuantity::new(rate);
-        cluster_errors(&cluster, None)
-    };
-    for (memory, cache, rate) in
-        [(Some("256Mi"), None, "0"), (Some("2Gi"), Some("1Gi"), "1Mi"), (None, Some("8Gi"), "50M")]
-    {
-        assert_eq!(of(memory, cache, rate), "", "{memory:?} {cache:?} {rate}");
-    }
-    assert!(of(Some("255Mi"), None, "0").contains("at least 256Mi"));
-    assert!(of(Some("1Gi"), Some("1024Mi"), "0").contains("blockCache must be smaller than memory"));
-    assert!(of(None, None, "1000k").contains("at least 1Mi per second"));
-}
-
-#[test]
-fn a_setting_must_not_be_in_engine_and_config() {
-    let mut both = cluster("orders", vec![Pool::new("a", 3)]);
-    both.spec.config = serde_json::from_value(json!({ "memory": "1GiB", "compression": "none" })).unwrap();
-    assert_eq!(cluster_errors(&both, None), "");
-    both.spec.engine.memory = Some(ByteQuantity::new("1Gi"));
-    assert!(cluster_errors(&both, None).contains("must not be in both"));
-    both.spec.engine.memory = None;
-    both.spec.engine.compression = Compression::Zstd;
-    assert!(cluster_errors(&both, None).contains("must not be in both"));
-}
-
-#[test]
 fn immutable_fields_are_rejected_with_a_reason() {
     let mut before = cluster("orders", vec![Pool::new("a", 3)]);
     let pools = vec![PoolStatus { name: "a".to_owned(), volumes: 1, ..PoolStatus::default() }];
@@ -183,15 +172,6 @@ fn immutable_fields_are_rejected_with_a_reason() {
     let mut after = before.clone();
     after.spec.pools[0].zone = Some("zone-1".to_owned());
     assert!(cluster_errors(&after, Some(&before)).contains("the zone of a pool cannot change"));
-}
-
-#[test]
-fn a_larger_storage_size_can_be_reverted() {
-    let original = cluster("orders", vec![Pool::new("a", 3)]);
-    let mut mistaken = original.clone();
-    mistaken.spec.pools[0].storage.size = ByteQuantity::new("120Gi");
-    assert_eq!(cluster_errors(&mistaken, Some(&original)), "");
-    assert_eq!(cluster_errors(&original, Some(&mistaken)), "");
 }
 
 #[test]
@@ -230,6 +210,8 @@ fn reserved_settings_are_rejected() {
         "snapshot_bytes_per_second",
         "rebalance",
         "plaintext_clients",
+        "backup_store",
+        "backup_schedule",
     ] {
         let mut bad = good.clone();
         bad.spec.config = serde_json::from_value(json!({ name: "x" })).unwrap();
@@ -411,37 +393,11 @@ fn every_field_of_a_spec_is_described() {
 }
 
 #[test]
-fn security_is_only_removed_by_opening_the_cluster() {
-    let cluster = |security| {
-        let mut cluster = KVCluster::new("orders", KVClusterSpec::of_pools(vec![Pool::new("main", 3)]));
-        cluster.spec.security = security;
-        cluster
-    };
-    let mode = |mode| {
-        Some(Security {
-            mode,
-            plaintext_clients: Switch::Disabled,
-            certificates: Certificates::default(),
-            encryption_key: None,
-            rotation_grace_period: None,
-        })
-    };
-    let required = cluster(mode(SecurityMode::Required));
-    assert_eq!(cluster_errors(&cluster(mode(SecurityMode::Open)), Some(&required)), "");
-    assert!(cluster_errors(&cluster(None), Some(&required)).contains("set security.mode to Open"));
-}
-
-#[test]
 fn encryption_is_chosen_when_a_cluster_is_created() {
     let cluster = |key: Option<&str>| {
         let mut cluster = KVCluster::new("orders", KVClusterSpec::of_pools(vec![Pool::new("main", 3)]));
-        cluster.spec.security = Some(Security {
-            mode: SecurityMode::Open,
-            plaintext_clients: Switch::Disabled,
-            certificates: Certificates::default(),
-            encryption_key: key.map(|name| EncryptionKey { name: name.to_owned(), key: "key".to_owned() }),
-            rotation_grace_period: None,
-        });
+        cluster.spec.security.encryption_key =
+            key.map(|name| EncryptionKey { name: name.to_owned(), key: "key".to_owned() });
         cluster
     };
     let plain = cluster(None);
@@ -489,20 +445,4 @@ fn a_restore_needs_a_store_and_can_be_corrected() {
     assert!(cluster_errors(&without_store, None).contains("restore needs a store"));
     assert_eq!(cluster_errors(&cluster(Some("1")), None), "");
     assert_eq!(table_errors(&table(Some("1")), None), "");
-}
-
-#[test]
-fn a_backup_setting_must_not_be_in_config_too() {
-    let mut both = cluster("orders", vec![Pool::new("a", 3)]);
-    both.spec.backup = Some(Backup {
-        store: "s3://company/backups?region=eu-central-1".to_owned(),
-        credentials: None,
-        schedule: None,
-        keep: None,
-        test_schedule: None,
-    });
-    both.spec.config = serde_json::from_value(json!({ "backup_schedule": "0 3 * * *" })).unwrap();
-    assert_eq!(cluster_errors(&both, None), "");
-    both.spec.backup.as_mut().unwrap().schedule = Some("0 4 * * *".to_owned());
-    assert!(cluster_errors(&both, None).contains("must not be in both backup and config"));
 }

@@ -18,15 +18,16 @@ data:
     for _, condition in ipairs(status.conditions or {}) do
       conditions[condition.type] = condition
     end
-    local ready = conditions.Ready or conditions.Complete
+    local ready = conditions.Ready
     if ready == nil or status.observedGeneration ~= obj.metadata.generation then
       return {status = "Progressing", message = "The operator has not seen this spec yet"}
     end
-    -- A KVUser and a KVBackup have only one condition.
-    local progress = conditions.Progressing or ready
-    local is_working = progress ~= ready and progress.status == "True"
-
-    if progress.reason == "Paused" or (progress.reason == "Hibernated" and not is_working) then
+    if conditions.Stalled.status == "True" then
+      return health("Degraded", conditions.Stalled)
+    end
+    local progress = conditions.Reconciling
+    local is_working = progress.status == "True"
+    if progress.reason == "Paused" then
       return health("Suspended", progress)
     end
 
@@ -36,37 +37,22 @@ data:
         and not (obj.kind == "KVTable" and degraded.reason == "UnderReplicated") then
       return health("Degraded", degraded)
     end
-    for _, index in ipairs(status.indexes or {}) do
-      if index.state == "Failed" then
-        return {status = "Degraded", message = "Index " .. index.name .. " has failed"}
-      end
+    -- A cluster is only waited for if it has not existed before.
+    if progress.reason == "ClusterNotFound" and (status.tableId ~= nil or status.binding ~= nil) then
+      return health("Degraded", progress)
     end
 
-    if progress.reason == "OutsideMaintenanceWindow" then
+    if is_working then
+      return health("Progressing", progress)
+    end
+    if progress.reason ~= "Idle" then
       return health("Suspended", progress)
     end
-    -- These reasons need no person. A cluster is only waited for if it has not existed before.
-    local waits = {
-      BackingUp = true,
-      ClusterNotFound = status.tableId == nil and status.secret == nil,
-      ClusterNotReady = true,
-      CopyNotAccepted = true,
-      Unreachable = true,
-    }
-    if progress.status == "False" and progress.reason ~= "Idle" then
-      return health(waits[progress.reason] and "Progressing" or "Degraded", progress)
-    end
-    -- Replicas move at any time, also without a change of the spec.
-    if is_working and progress.reason ~= "Rebalancing" then
-      return health("Progressing", progress)
+    if ready.reason == "Hibernated" then
+      return health("Suspended", ready)
     end
     if ready.status ~= "True" then
       return health("Progressing", ready)
-    end
-    for _, pool in ipairs(status.pools or {}) do
-      if pool.updated < pool.replicas and (obj.spec.updates or {}).rollout == "Paused" then
-        return {status = "Suspended", message = "The update is paused by spec.updates.rollout"}
-      end
     end
     return {status = "Healthy", message = ready.message}
   resource.customizations.health.kv.trilith.dev_KVTable: *health

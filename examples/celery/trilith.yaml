@@ -1,6 +1,6 @@
 # A cluster for Redis clients, its table, and a user. Like every new cluster, it requires TLS and a
 # user. The operator creates the Secret celery-trilith.
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVCluster
 metadata:
   name: jobs
@@ -11,14 +11,14 @@ spec:
     redis: Enabled
 ---
 # Redis clients know this table as database 0.
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: default
 spec:
   cluster: jobs
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: celery

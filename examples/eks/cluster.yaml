@@ -1,5 +1,5 @@
 # Three nodes in three zones, behind a Network Load Balancer that only the VPC can reach.
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVCluster
 metadata:
   name: orders
@@ -32,7 +32,7 @@ spec:
         service.beta.kubernetes.io/aws-load-balancer-healthcheck-interval: "10"
         service.beta.kubernetes.io/aws-load-balancer-healthcheck-unhealthy-threshold: "2"
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: default

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Start reading in [`controller`], which is the pipeline, then in [`plan`], which makes the
-//! decisions. The operator keeps no state between reconciles: it derives the current operation from
-//! the spec, the claims, the pods and the data plane. So it can be restarted at any time.
+//! decisions. The operator keeps no state in memory: it derives the current operation from the
+//! spec, the objects, its [`notes`] and the data plane. So it can be restarted at any time.
 
 pub mod admission;
 pub mod annotations;
@@ -18,12 +18,12 @@ pub mod controller;
 pub mod intent;
 pub mod last_valid;
 pub mod machines;
+pub mod notes;
 pub mod objects;
 pub mod observe;
 pub mod observed;
 pub mod owned_objects;
 pub mod plan;
-pub mod scale_subresource;
 pub mod stateful_sets;
 pub mod status;
 pub mod validate;

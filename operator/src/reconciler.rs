@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crds::annotations::{FINALIZER, PAUSED};
+use crds::conditions::{Progress, Reason};
 use futures::StreamExt as _;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -127,6 +128,24 @@ pub async fn reconcile_at<K: ReconciledResource>(
         return Ok(forget::<K>(context, key));
     }
     Ok(schedule::<K>(context, key, next))
+}
+
+/// The progress of a table, a user or a backup whose spec is not applied, for this reason. They are often declared
+/// together with their cluster, so its absence is no failure.
+pub fn progress(reason: Reason, message: String) -> Progress {
+    match reason {
+        Reason::Paused | Reason::Hibernated => Progress::Suspended(reason, message),
+        Reason::ClusterNotFound
+        | Reason::ClusterNotReady
+        | Reason::Unreachable
+        | Reason::CopyNotAccepted
+        | Reason::Creating
+        | Reason::Altering
+        | Reason::Restoring
+        | Reason::BackingUp
+        | Reason::Deleting => Progress::Reconciling(reason, message),
+        _ => Progress::Stalled(reason, message),
+    }
 }
 
 /// Whether a resource has the annotation that pauses the operator.

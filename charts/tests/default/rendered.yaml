@@ -135,6 +135,25 @@ rules:
     resources: [kvclusters/scale]
     verbs: [update, patch]
 ---
+# Source: trilith/templates/user-roles.yaml
+# A controller of the Service Binding specification reads the name of a user's Secret.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trilith-trilith-system-service-binding
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: trilith-0.1.0
+    servicebinding.io/controller: "true"
+rules:
+  - apiGroups: [kv.trilith.dev]
+    resources: [kvusers]
+    verbs: [get, list, watch]
+---
 # Source: trilith/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1903,6 +1903,29 @@ rules:
     resources: [kvclusters/scale]
     verbs: [update, patch]
 ---
+# Source: trilith/templates/user-roles.yaml
+# A controller of the Service Binding specification reads the name of a user's Secret.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: trilith-trilith-system-service-binding
+  annotations:
+    example.com/owner: ann
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
+    helm.sh/chart: trilith-0.1.0
+    servicebinding.io/controller: "true"
+    team: platform
+rules:
+  - apiGroups: [kv.trilith.dev]
+    resources: [kvusers]
+    verbs: [get, list, watch]
+---
 # Source: trilith/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -2243,7 +2266,7 @@ spec:
             backend: {service: {name: orders-shop, port: {name: http}}}
 ---
 # Source: trilith/templates/first-cluster.yaml
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVCluster
 metadata:
   name: orders
@@ -2271,7 +2294,7 @@ spec:
       size: 10Gi
 ---
 # Source: trilith/templates/first-cluster.yaml
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: default
@@ -2287,7 +2310,7 @@ spec:
   partitions: 16
 ---
 # Source: trilith/templates/shop.yaml
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: orders-shop
@@ -2351,13 +2374,23 @@ spec:
           annotations:
             summary: "{{ $labels.cluster_namespace }}/{{ $labels.cluster }} would not survive the loss of a machine"
             description: "Replicas are missing or share a machine, or a table has too few. `kubectl describe kvcluster` shows the reason in the condition FaultTolerant."
-        - alert: TrilithInvalidSpec
-          expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Ready", reason="Invalid"}) == 0
+        # A cluster that never survived the loss of a zone is not meant to.
+        - alert: TrilithZoneToleranceLost
+          expr: |
+            max by (cluster_namespace, cluster) (trilith_operator_cluster_survives{loss="zone"}) == 0
+            and max by (cluster_namespace, cluster) (max_over_time(trilith_operator_cluster_survives{loss="zone"}[7d])) == 1
+          for: 30m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.cluster_namespace }}/{{ $labels.cluster }} would no longer survive the loss of a zone"
+            description: "Replicas are missing or share a zone. `kubectl describe kvcluster` names the zone in the condition FaultTolerant. Nodes move back once another zone has a free machine."
+        - alert: TrilithStalled
+          expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Stalled"}) == 1
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "The spec of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} is invalid"
-            description: "The operator continues with the last valid spec, and applies no change. `kubectl describe kvcluster` shows the fields to correct."
+            summary: "The operator cannot continue with {{ $labels.cluster_namespace }}/{{ $labels.cluster }}"
+            description: "The spec is invalid or cannot be applied, or a node cannot be replaced. `kubectl describe kvcluster` shows the cause in the condition Stalled."
         - alert: TrilithOperatorNoLeader
           expr: max by (namespace, service) (max_over_time(trilith_operator_is_leader[1d])) unless max by (namespace, service) (trilith_operator_is_leader) == 1
           for: 5m
@@ -2645,7 +2678,7 @@ spec:
           operator: Exists
 ---
 # Source: trilith/templates/tests/ping.yaml
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: orders-ping

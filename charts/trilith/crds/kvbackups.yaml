@@ -20,10 +20,10 @@ spec:
     - jsonPath: .spec.cluster
       name: Cluster
       type: string
-    - jsonPath: .status.conditions[?(@.type=="Complete")].status
-      name: Complete
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
       type: string
-    - jsonPath: .status.conditions[?(@.type=="Complete")].reason
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       priority: 1
       type: string
@@ -36,7 +36,7 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
         description: A backup of a KVCluster in the same namespace, to the store in its spec.backup. It is created once.
@@ -64,6 +64,8 @@ spec:
             - cluster
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of a backup.
             properties:
               bytes:
@@ -73,7 +75,7 @@ spec:
                 minimum: -9007199254740992.0
                 type: integer
               conditions:
-                description: The condition Complete.
+                description: The conditions Ready, Reconciling and Stalled. Ready means that the backup is complete.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -45,7 +45,7 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
         description: A cluster of storage nodes for replicated key-value tables.
@@ -116,68 +116,12 @@ spec:
                 additionalProperties:
                   description: IntOrString is a type that can hold an int32 or a string.  When used in JSON or YAML marshalling and unmarshalling, it produces or consumes the inner type.  This allows you to have, for example, a JSON field that can accept a name or number.
                   x-kubernetes-int-or-string: true
-                description: 'Further settings of the storage nodes by name, such as max_value_bytes: 1MiB. If a node cannot apply a changed setting at runtime, the nodes are restarted one at a time.'
+                description: 'Settings of the storage nodes by name, such as compression: zstd. If a node cannot apply a changed setting at runtime, the nodes are restarted one at a time.'
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
-                - message: data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates, security and plaintext_clients use spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance
-                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'plaintext_clients', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
-              engine:
-                default:
-                  backgroundBytesPerSecond: '0'
-                  bloomBits: 10
-                  compression: Lz4
-                  memoryMappedReads: Disabled
-                description: 'Storage engine settings: memory, caches and data files.'
-                properties:
-                  backgroundBytesPerSecond:
-                    default: '0'
-                    description: The rate limit of each node for writing data files in the background (flush and compaction), in bytes per second. At least 1Mi; 0 means unlimited.
-                    maxLength: 17
-                    pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
-                    type: string
-                    x-kubernetes-validations:
-                    - message: 'the rate must be at least 1Mi per second, or 0 for unlimited: a lower rate would block writes'
-                      rule: quantity(self).compareTo(quantity('0')) == 0 || quantity(self).compareTo(quantity('1Mi')) >= 0
-                  blockCache:
-                    description: 'The size of the read caches, for blocks of data files and for single items. Default: the rest of the memory budget.'
-                    maxLength: 17
-                    pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
-                    type: string
-                  bloomBits:
-                    default: 10
-                    description: Bits per key in the Bloom filters of data files; 0 disables the filters. Applies to files written after the change.
-                    format: int32
-                    maximum: 24.0
-                    minimum: 0.0
-                    type: integer
-                  compression:
-                    default: Lz4
-                    description: 'The compression of data files: None, Lz4 (fast) or Zstd (smallest). Applies to files written after the change.'
-                    enum:
-                    - None
-                    - Lz4
-                    - Zstd
-                    type: string
-                  memory:
-                    description: 'The memory budget of a node for all its caches, buffers and queues. At least 256Mi. Default: the memory limit of the pod, or else its memory request.'
-                    maxLength: 17
-                    pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
-                    type: string
-                    x-kubernetes-validations:
-                    - message: a node needs at least 256Mi of memory
-                      rule: quantity(self).compareTo(quantity('256Mi')) >= 0
-                  memoryMappedReads:
-                    default: Disabled
-                    description: Enabled reads data files through memory mapping. This is faster with compression None if the data is larger than the cache but fits into the machine's memory. A disk error then terminates the node instead of failing one read.
-                    enum:
-                    - Enabled
-                    - Disabled
-                    type: string
-                type: object
-                x-kubernetes-validations:
-                - message: 'blockCache must be smaller than memory, because it is a part of it: omit blockCache or increase memory'
-                  rule: '!has(self.memory) || !has(self.blockCache) || quantity(self.blockCache).isLessThan(quantity(self.memory))'
+                - message: data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for the store, credentials, schedules and retention of backups use spec.backup, for certificates, encryption_key, security and plaintext_clients spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance
+                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'backup_store', 'backup_credentials', 'backup_schedule', 'backup_keep', 'backup_test_schedule', 'certificates', 'encryption_key', 'security', 'plaintext_clients', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
               hibernate:
                 default: Disabled
                 description: Enabled stops all pods and keeps all volume claims. Disabled starts the pods again. The declared pools do not change.
@@ -3518,7 +3462,7 @@ spec:
                           type: object
                       type: object
                     replicas:
-                      description: 'The number of nodes. When it is lowered, the nodes with the highest numbers are drained and then removed. Raising it again cancels the removal of nodes that are still there. Only the scaled pool can omit it: then it has the cluster''s replicas, initially 3.'
+                      description: 'The number of nodes. Default: a part of the cluster''s replicas. When it is lowered, nodes are drained and then removed: first those that are lost, then those that share a machine, then those in the zone with the most nodes, and among equals the highest number. Raising it again cancels the removal of nodes that are still there.'
                       format: int32
                       maximum: 100.0
                       minimum: 0.0
@@ -3880,7 +3824,8 @@ spec:
                     type: string
                 type: object
               replicas:
-                description: The number of nodes of the only pool, or of the one that scaledPool names. kubectl scale and autoscalers change this field, and the operator fills it in. If the pool has replicas too, the operator copies a change of one field to the other, so a manifest must not contain both.
+                default: 3
+                description: The number of nodes in the pools that have no replicas of their own. It is divided evenly among them. kubectl scale and autoscalers change this field.
                 format: int32
                 maximum: 100.0
                 minimum: 0.0
@@ -3920,13 +3865,11 @@ spec:
                     minLength: 1
                     type: string
                 type: object
-              scaledPool:
-                description: The pool that kubectl scale and autoscalers change, if there are several.
-                maxLength: 20
-                minLength: 1
-                type: string
               security:
-                description: 'Encryption and authentication. Default: Required for new clusters; a cluster that was always open stays Open.'
+                default:
+                  mode: Required
+                  plaintextClients: Disabled
+                description: Encryption and authentication.
                 properties:
                   certificates:
                     description: Certificates from elsewhere, such as from cert-manager. By default the operator creates and renews them.
@@ -3965,6 +3908,7 @@ spec:
                     - name
                     type: object
                   mode:
+                    default: Required
                     description: Open serves everyone, with or without TLS. Offered does the same, and the nodes use TLS among themselves and report insecure clients. Required accepts only clients that use TLS and authenticate as a KVUser. A change restarts no nodes and interrupts no secure client.
                     enum:
                     - Open
@@ -3983,8 +3927,6 @@ spec:
                     maxLength: 24
                     pattern: ^([0-9]{1,9}(ms|s|m|h|d))+$
                     type: string
-                required:
-                - mode
                 type: object
               serviceAccount:
                 default: {}
@@ -4095,7 +4037,7 @@ spec:
                     x-kubernetes-list-type: atomic
                 type: object
               version:
-                description: 'The version to run: a tag of the image that the operator was installed with. If neither version nor image is set, the cluster keeps the last image that was healthy on all nodes, initially the operator''s default.'
+                description: 'The version to run: a tag of the image that the operator was installed with. If neither version nor image is set, the cluster runs the image that it last had without them, initially the operator''s default.'
                 maxLength: 128
                 pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*$
                 type: string
@@ -4105,29 +4047,17 @@ spec:
             x-kubernetes-validations:
             - message: 'set image or version, not both: version selects a tag of the operator''s own image, image replaces the whole reference'
               rule: '!(has(self.image) && has(self.version))'
-            - message: 'a setting must not be in both engine and config: remove it from config'
-              rule: '!has(self.config) || !(has(self.engine.memory) && ''memory'' in self.config) && !(has(self.engine.blockCache) && ''block_cache_bytes'' in self.config) && !(self.engine.compression != ''Lz4'' && ''compression'' in self.config) && !(self.engine.bloomBits != 10 && ''bloom_bits'' in self.config) && !(self.engine.memoryMappedReads != ''Disabled'' && ''memory_mapped_reads'' in self.config) && !(self.engine.backgroundBytesPerSecond != ''0'' && ''background_bytes_per_second'' in self.config)'
-            - message: 'security cannot be removed, because the nodes would lose their certificates: set security.mode to Open'
-              rule: '!has(oldSelf.security) || has(self.security)'
             - message: 'security.encryptionKey can only be set when the cluster is created, because existing files stay as they are: create a new cluster, and copy the data'
-              rule: (has(self.security) && has(self.security.encryptionKey)) == (has(oldSelf.security) && has(oldSelf.security.encryptionKey))
-            - message: 'a setting must not be in both backup and config: remove it from config'
-              rule: '!has(self.backup) || !has(self.config) || !(''backup_store'' in self.config) && !(has(self.backup.credentials) && ''backup_credentials'' in self.config) && !(has(self.backup.schedule) && ''backup_schedule'' in self.config) && !(has(self.backup.keep) && ''backup_keep'' in self.config) && !(has(self.backup.testSchedule) && ''backup_test_schedule'' in self.config)'
+              rule: has(self.security.encryptionKey) == has(oldSelf.security.encryptionKey)
             - message: 'restore needs a store: set backup.store or restore.store'
-              rule: '!has(self.restore) || has(self.restore.store) || has(self.backup) || has(self.config) && ''backup_store'' in self.config'
-            - message: 'at least one pool needs a replica, or there is no quorum; to stop all pods and keep the data, set hibernate: Enabled'
-              rule: 'self.pools.exists(p, has(p.replicas) ? p.replicas > 0 : !has(self.replicas) || self.replicas > 0)'
-            - message: all pools together have at most 100 replicas
-              rule: 'self.pools.map(p, has(p.replicas) ? p.replicas : has(self.replicas) ? self.replicas : 3).sum() <= 100'
-            - message: scaledPool must be the name of a pool
-              rule: '!has(self.scaledPool) || self.pools.exists(p, p.name == self.scaledPool)'
-            - message: in a cluster with several pools, each pool needs its own replicas, except the one that scaledPool names
-              rule: size(self.pools) == 1 || self.pools.all(p, has(p.replicas) || has(self.scaledPool) && p.name == self.scaledPool)
-            - message: 'the cluster has several pools: set spec.scaledPool to the pool that kubectl scale and autoscalers change'
-              rule: '!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || size(self.pools) == 1 || has(self.scaledPool)'
-            - message: 'a cluster can only be scaled to between 1 and 100 nodes in all pools; to stop all pods and keep the data, set hibernate: Enabled'
-              rule: '!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || [self.pools.map(p, has(p.replicas) && has(self.scaledPool) && p.name != self.scaledPool ? p.replicas : 0).sum() + self.replicas].all(nodes, nodes >= 1 && nodes <= 100)'
+              rule: '!has(self.restore) || has(self.restore.store) || has(self.backup)'
+            - message: 'a cluster has between 1 and 100 nodes in all pools; to stop all pods and keep the data, set hibernate: Enabled'
+              rule: '[self.pools.map(p, has(p.replicas) ? p.replicas : 0).sum() + (self.pools.all(p, has(p.replicas)) ? 0 : self.replicas)].all(nodes, nodes >= 1 && nodes <= 100)'
+            - message: 'each pool has its own replicas, so spec.replicas and kubectl scale have no effect: change the replicas of a pool, or remove them'
+              rule: self.replicas == oldSelf.replicas || self.pools.exists(p, !has(p.replicas)) || oldSelf.pools.exists(p, !has(p.replicas))
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of a cluster.
             properties:
               caRotation:
@@ -4143,7 +4073,7 @@ spec:
                 minimum: -9007199254740992.0
                 type: integer
               conditions:
-                description: The conditions Ready, Available, Progressing, Degraded, FaultTolerant, Balanced, Secure and BackedUp, and Restored if spec.backup or spec.restore was set.
+                description: The conditions Ready, Reconciling, Stalled, Available, Degraded, FaultTolerant, Balanced, Secure and BackedUp, and Restored if spec.backup or spec.restore was set.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -4184,62 +4114,8 @@ spec:
               currentImage:
                 description: The image that all nodes run. During an update, the previous image.
                 type: string
-              engine:
-                description: The storage engine settings that all nodes run with. Omitted if they are the defaults.
-                properties:
-                  backgroundBytesPerSecond:
-                    default: '0'
-                    description: The rate limit of each node for writing data files in the background (flush and compaction), in bytes per second. At least 1Mi; 0 means unlimited.
-                    maxLength: 17
-                    pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
-                    type: string
-                    x-kubernetes-validations:
-                    - message: 'the rate must be at least 1Mi per second, or 0 for unlimited: a lower rate would block writes'
-                      rule: quantity(self).compareTo(quantity('0')) == 0 || quantity(self).compareTo(quantity('1Mi')) >= 0
-                  blockCache:
-                    description: 'The size of the read caches, for blocks of data files and for single items. Default: the rest of the memory budget.'
-                    maxLength: 17
-                    pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
-                    type: string
-                  bloomBits:
-                    default: 10
-                    description: Bits per key in the Bloom filters of data files; 0 disables the filters. Applies to files written after the change.
-                    format: int32
-                    maximum: 24.0
-                    minimum: 0.0
-                    type: integer
-                  compression:
-                    default: Lz4
-                    description: 'The compression of data files: None, Lz4 (fast) or Zstd (smallest). Applies to files written after the change.'
-                    enum:
-                    - None
-                    - Lz4
-                    - Zstd
-                    type: string
-                  memory:
-                    description: 'The memory budget of a node for all its caches, buffers and queues. At least 256Mi. Default: the memory limit of the pod, or else its memory request.'
-                    maxLength: 17
-                    pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
-                    type: string
-                    x-kubernetes-validations:
-                    - message: a node needs at least 256Mi of memory
-                      rule: quantity(self).compareTo(quantity('256Mi')) >= 0
-                  memoryMappedReads:
-                    default: Disabled
-                    description: Enabled reads data files through memory mapping. This is faster with compression None if the data is larger than the cache but fits into the machine's memory. A disk error then terminates the node instead of failing one read.
-                    enum:
-                    - Enabled
-                    - Disabled
-                    type: string
-                type: object
-                x-kubernetes-validations:
-                - message: 'blockCache must be smaller than memory, because it is a part of it: omit blockCache or increase memory'
-                  rule: '!has(self.memory) || !has(self.blockCache) || quantity(self.blockCache).isLessThan(quantity(self.memory))'
               image:
                 description: The image for all nodes. If the spec sets none, it was chosen once, so that an operator upgrade restarts no nodes.
-                type: string
-              lastValidSpec:
-                description: The last valid spec, as JSON. The operator continues with it while the spec is invalid.
                 type: string
               metaLeader:
                 description: The leader of the meta group.
@@ -4424,27 +4300,6 @@ spec:
                       maximum: 2147483647.0
                       minimum: -2147483647.0
                       type: integer
-                    missingPod:
-                      description: The first pod that its StatefulSet has not created.
-                      properties:
-                        inputsHash:
-                          description: The hash of the inputs in the template of the StatefulSet.
-                          type: string
-                        ordinal:
-                          description: The number of its node in the pool.
-                          format: int32
-                          maximum: 2147483647.0
-                          minimum: -2147483647.0
-                          type: integer
-                        since:
-                          description: Since when it is missing with this template.
-                          format: date-time
-                          type: string
-                      required:
-                      - inputsHash
-                      - ordinal
-                      - since
-                      type: object
                     name:
                       description: The name of the pool.
                       type: string
@@ -4513,14 +4368,11 @@ spec:
                 description: Ready nodes and declared nodes, such as 3/3.
                 type: string
               replicas:
-                description: The number of existing nodes of the scaled pool.
+                description: The number of existing nodes in the pools that share spec.replicas.
                 format: int32
                 maximum: 2147483647.0
                 minimum: -2147483647.0
                 type: integer
-              restoreHash:
-                description: The hash of the backup store and of spec.restore for which the condition Restored is True.
-                type: string
               rolledBack:
                 description: The last change that was rolled back, because a node did not become ready with it.
                 properties:
@@ -4546,7 +4398,7 @@ spec:
                 - pod
                 type: object
               selector:
-                description: The label selector for the pods of the scaled pool. Autoscalers read the metrics of these pods.
+                description: The label selector for the pods of these pools. Autoscalers read their metrics.
                 type: string
               summary:
                 description: The current operation or problem, in a few words.

@@ -44,7 +44,7 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
         description: A replicated key-value table in a KVCluster of the same namespace.
@@ -312,6 +312,8 @@ spec:
             - message: 'the name of a table cannot change: create another KVTable'
               rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of a table.
             properties:
               bytes:
@@ -321,7 +323,7 @@ spec:
                 minimum: -9007199254740992.0
                 type: integer
               conditions:
-                description: The conditions Ready, Progressing and Degraded.
+                description: The conditions Ready, Reconciling, Stalled and Degraded.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -2,6 +2,8 @@
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  labels:
+    servicebinding.io/provisioned-service: 'true'
   name: kvusers.kv.trilith.dev
 spec:
   group: kv.trilith.dev
@@ -24,13 +26,13 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - jsonPath: .status.secret
+    - jsonPath: .status.binding.name
       name: Secret
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
         description: A user of a KVCluster in the same namespace. Its secret is in the Secret NAME-trilith.
@@ -144,10 +146,21 @@ spec:
             - cluster
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of a user.
             properties:
+              binding:
+                description: The Secret with the address and the credentials, as in the Service Binding specification. If it is deleted, a generated password is rotated.
+                properties:
+                  name:
+                    description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                    type: string
+                required:
+                - name
+                type: object
               conditions:
-                description: The condition Ready.
+                description: The conditions Ready, Reconciling and Stalled.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -194,9 +207,6 @@ spec:
               previousPasswordExpiresAt:
                 description: 'When the previous password stops working, also on open connections. Absent: only the current one is valid.'
                 format: date-time
-                type: string
-              secret:
-                description: The Secret with the keys username, password, endpoint, grpc-target, uri, redis-uri and ca.crt. If it is deleted, a generated password is rotated.
                 type: string
             type: object
         required:

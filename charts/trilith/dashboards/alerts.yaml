@@ -24,13 +24,23 @@ groups:
         annotations:
           summary: "{{ $labels.cluster_namespace }}/{{ $labels.cluster }} would not survive the loss of a machine"
           description: "Replicas are missing or share a machine, or a table has too few. `kubectl describe kvcluster` shows the reason in the condition FaultTolerant."
-      - alert: TrilithInvalidSpec
-        expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Ready", reason="Invalid"}) == 0
+      # A cluster that never survived the loss of a zone is not meant to.
+      - alert: TrilithZoneToleranceLost
+        expr: |
+          max by (cluster_namespace, cluster) (trilith_operator_cluster_survives{loss="zone"}) == 0
+          and max by (cluster_namespace, cluster) (max_over_time(trilith_operator_cluster_survives{loss="zone"}[7d])) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster_namespace }}/{{ $labels.cluster }} would no longer survive the loss of a zone"
+          description: "Replicas are missing or share a zone. `kubectl describe kvcluster` names the zone in the condition FaultTolerant. Nodes move back once another zone has a free machine."
+      - alert: TrilithStalled
+        expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Stalled"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The spec of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} is invalid"
-          description: "The operator continues with the last valid spec, and applies no change. `kubectl describe kvcluster` shows the fields to correct."
+          summary: "The operator cannot continue with {{ $labels.cluster_namespace }}/{{ $labels.cluster }}"
+          description: "The spec is invalid or cannot be applied, or a node cannot be replaced. `kubectl describe kvcluster` shows the cause in the condition Stalled."
       - alert: TrilithOperatorNoLeader
         expr: max by (namespace, service) (max_over_time(trilith_operator_is_leader[1d])) unless max by (namespace, service) (trilith_operator_is_leader) == 1
         for: 5m

@@ -2,7 +2,7 @@
 {{- if and .Values.watchNamespaces (not (has .Release.Namespace .Values.watchNamespaces)) }}
 {{- fail (printf "cluster.create creates a cluster in %s, but watchNamespaces does not contain that namespace, so the cluster would not be managed" .Release.Namespace) }}
 {{- end }}
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVCluster
 metadata:
   name: {{ .Values.cluster.name }}
@@ -30,7 +30,7 @@ spec:
 {{- fail "table.create requires cluster.create: the table is created in that cluster" }}
 {{- end }}
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata:
   name: {{ .Values.table.name }}

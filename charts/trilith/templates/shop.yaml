@@ -5,7 +5,7 @@
 {{- end }}
 {{- $name := printf "%s-shop" $cluster }}
 {{- $selector := dict "app.kubernetes.io/name" "trilith-shop" "app.kubernetes.io/instance" $cluster }}
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: {{ $name }}

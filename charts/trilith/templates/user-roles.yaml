@@ -34,4 +34,15 @@ rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters/scale]
     verbs: [update, patch]
+---
+# A controller of the Service Binding specification reads the name of a user's Secret.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "trilith.name" . }}-{{ .Release.Namespace }}-service-binding
+  {{- include "trilith.operatorMetadata" (dict "root" $ "labels" (dict "servicebinding.io/controller" "true")) | nindent 2 }}
+rules:
+  - apiGroups: [kv.trilith.dev]
+    resources: [kvusers]
+    verbs: [get, list, watch]
 {{- end }}

@@ -20,9 +20,10 @@ pub struct Pool {
     /// cluster and pool have at most 45 characters together.
     #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"), length(min = 1, max = 20))]
     pub name: String,
-    /// The number of nodes. When it is lowered, the nodes with the highest numbers are drained and
-    /// then removed. Raising it again cancels the removal of nodes that are still there.
-    /// Only the scaled pool can omit it: then it has the cluster's replicas, initially 3.
+    /// The number of nodes. Default: a part of the cluster's replicas. When it is lowered, nodes are
+    /// drained and then removed: first those that are lost, then those that share a machine, then
+    /// those in the zone with the most nodes, and among equals the highest number. Raising it again
+    /// cancels the removal of nodes that are still there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub replicas: Option<i32>,

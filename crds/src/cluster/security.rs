@@ -8,12 +8,13 @@ use crate::switch::Switch;
 use crate::time_span::TimeSpan;
 
 /// Encryption and authentication.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Security {
     /// Open serves everyone, with or without TLS. Offered does the same, and the nodes use TLS among
     /// themselves and report insecure clients. Required accepts only clients that use TLS and
     /// authenticate as a KVUser. A change restarts no nodes and interrupts no secure client.
+    #[serde(default)]
     pub mode: SecurityMode,
     /// Enabled lets clients authenticate without TLS in the mode Required. Their passwords and data are
     /// then readable on the network, unless a service mesh encrypts them. The nodes and the operator
@@ -50,11 +51,11 @@ pub struct EncryptionKey {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SecurityMode {
     /// Everyone may do everything. TLS is accepted.
-    #[default]
     Open,
     /// As Open, but nodes use TLS among themselves, and insecure clients are reported.
     Offered,
     /// Clients must use TLS and authenticate.
+    #[default]
     Required,
 }
 

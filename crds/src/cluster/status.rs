@@ -4,8 +4,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::engine::Engine;
-
 /// The maximum number of partitions listed in a status.
 pub const MAX_LISTED_PARTITIONS: usize = 32;
 /// The maximum number of moves listed in a status.
@@ -18,8 +16,8 @@ pub struct KVClusterStatus {
     /// The generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The conditions Ready, Available, Progressing, Degraded, FaultTolerant, Balanced, Secure and
-    /// BackedUp, and Restored if spec.backup or spec.restore was set.
+    /// The conditions Ready, Reconciling, Stalled, Available, Degraded, FaultTolerant, Balanced, Secure
+    /// and BackedUp, and Restored if spec.backup or spec.restore was set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
@@ -35,9 +33,6 @@ pub struct KVClusterStatus {
     /// The id of the cluster. All its volume claims carry it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// The hash of the backup store and of spec.restore for which the condition Restored is True.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub restore_hash: Option<String>,
     /// The image for all nodes. If the spec sets none, it was chosen once, so that an operator
     /// upgrade restarts no nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,19 +47,16 @@ pub struct KVClusterStatus {
     /// `spec.updates.clusterVersion` controls when it is raised.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<i64>,
-    /// The storage engine settings that all nodes run with. Omitted if they are the defaults.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub engine: Option<Engine>,
     /// Ready nodes and declared nodes, such as 3/3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_nodes: Option<String>,
     /// The largest failure after which all partitions keep a majority: Zone, Machine or Nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survives: Option<Survives>,
-    /// The number of existing nodes of the scaled pool.
+    /// The number of existing nodes in the pools that share spec.replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<i32>,
-    /// The label selector for the pods of the scaled pool. Autoscalers read the metrics of these pods.
+    /// The label selector for the pods of these pools. Autoscalers read their metrics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
     /// The leader of the meta group.
@@ -100,9 +92,6 @@ pub struct KVClusterStatus {
     /// at most once a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics_updated_at: Option<Time>,
-    /// The last valid spec, as JSON. The operator continues with it while the spec is invalid.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_valid_spec: Option<String>,
 }
 
 /// The largest failure after which all partitions keep a majority.
@@ -133,21 +122,6 @@ pub struct PoolStatus {
     /// The number of existing volumes. Without any, the zone and the storage class can change.
     #[serde(default)]
     pub volumes: i32,
-    /// The first pod that its StatefulSet has not created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub missing_pod: Option<MissingPod>,
-}
-
-/// A pod that its StatefulSet has not created.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct MissingPod {
-    /// The number of its node in the pool.
-    pub ordinal: i32,
-    /// The hash of the inputs in the template of the StatefulSet.
-    pub inputs_hash: String,
-    /// Since when it is missing with this template.
-    pub since: Time,
 }
 
 /// The status of a node.

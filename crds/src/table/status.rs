@@ -13,7 +13,7 @@ pub struct KVTableStatus {
     /// The generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The conditions Ready, Progressing and Degraded.
+    /// The conditions Ready, Reconciling, Stalled and Degraded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),

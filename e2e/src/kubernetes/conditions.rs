@@ -79,10 +79,10 @@ has_conditions!(KVCluster, KVTable, KVUser, KVBackup);
 /// Checks that a cluster matches its spec and no operation is in progress.
 pub fn is_settled(cluster: &KVCluster) -> anyhow::Result<()> {
     cluster.check_condition("Ready", "True")?;
-    cluster.check_condition("Progressing", "False")?;
     cluster.check_condition("Degraded", "False")?;
     cluster.check_condition("Balanced", "True")?;
     let status = cluster.status.as_ref().context("the cluster has no status")?;
+    ensure!(status.operation.is_none(), "an operation is in progress: {:?}", status.operation);
     let declared = cluster.nodes();
     let there: i32 = status.pools.iter().map(|pool| pool.replicas).sum();
     let updated: i32 = status.pools.iter().map(|pool| pool.updated).sum();

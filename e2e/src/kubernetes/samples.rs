@@ -1,7 +1,7 @@
 //! Small sample resources for the scenarios.
 
-use crds::cluster::{Certificates, Pool, RebalanceMode, Retention, Security, SecurityMode};
-use crds::{ByteQuantity, KVCluster, KVClusterSpec, KVTable, KVTableSpec, Switch, TimeSpan};
+use crds::cluster::{Pool, RebalanceMode, Retention, SecurityMode};
+use crds::{ByteQuantity, KVCluster, KVClusterSpec, KVTable, KVTableSpec, TimeSpan};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -9,13 +9,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 /// open.
 pub fn cluster(name: &str, replicas: i32) -> KVCluster {
     let mut spec = KVClusterSpec::of_pools(vec![pool("main", replicas)]);
-    spec.security = Some(Security {
-        mode: SecurityMode::Open,
-        plaintext_clients: Switch::Disabled,
-        certificates: Certificates::default(),
-        encryption_key: None,
-        rotation_grace_period: None,
-    });
+    spec.security.mode = SecurityMode::Open;
     KVCluster::new(name, spec)
 }
 

@@ -15,17 +15,17 @@ use crate::backup::credentials;
 pub const TABLES: [&str; 3] = ["default", COLLECTIONS, DOCUMENTS];
 /// As text, because the types of the working tree may have fields that an older release rejects.
 const RESOURCES: &str = "
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata: {name: default}
 spec: {cluster: orders, partitions: 8, history: {backup: Enabled}}
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata: {name: collections}
 spec: {cluster: orders, partitions: 3, history: {backup: Enabled}}
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVTable
 metadata: {name: documents}
 spec:
@@ -35,12 +35,12 @@ spec:
   values: {constraint: Json}
   indexes: [{name: city, path: $.city, type: String}]
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata: {name: writer}
 spec: {cluster: orders, grants: [{rights: [Read, Write]}]}
 ---
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata: {name: data-types}
 spec: {cluster: orders, grants: [{rights: [Admin]}]}

@@ -51,7 +51,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.declare(&credentials(&store)?).await?;
     let spec = KVBackupSpec { cluster: "orders".to_owned(), deletion_policy: Retention::Retain };
     stage.declare(&KVBackup::new("on-request", spec)).await?;
-    stage.await_condition::<KVBackup>("on-request", "Complete", "True").await?;
+    stage.await_condition::<KVBackup>("on-request", "Ready", "True").await?;
     ensure!(processes().await? == before, "nodes were restarted for the changed Secret");
     stage.log("the backup has used the changed Secret");
 
@@ -89,7 +89,7 @@ pub fn credentials(store: &S3Server) -> anyhow::Result<Secret> {
 
 fn people(restore: &Value) -> anyhow::Result<KVTable> {
     Ok(serde_json::from_value(json!({
-        "apiVersion": "kv.trilith.dev/v1alpha1",
+        "apiVersion": "kv.trilith.dev/v1beta1",
         "kind": "KVTable",
         "metadata": { "name": PEOPLE },
         "spec": {

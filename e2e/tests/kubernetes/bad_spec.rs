@@ -57,7 +57,7 @@ async fn full_quota(stage: &Stage) -> anyhow::Result<()> {
         })
         .await?;
     stage.declare(&samples::cluster("orders", 3)).await?;
-    let why = ("Progressing", "False", "ObjectRejected", "quota");
+    let why = ("Stalled", "True", "ObjectRejected", "quota");
     stage.await_reason::<KVCluster>("orders", why).await?;
     stage.await_event("orders", "quota").await?;
     stage.delete::<ResourceQuota>("full").await?;
@@ -97,7 +97,7 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     // Fewer nodes than replicas: the spec is stored, but not applied.
     orders.spec.pools.first_mut().context("no pool")?.replicas = Some(2);
     stage.declare(&orders).await?;
-    let why = ("Progressing", "False", "Blocked", "replicas");
+    let why = ("Stalled", "True", "Blocked", "replicas");
     stage.await_reason::<KVCluster>("orders", why).await?;
     stage.await_event("orders", "a table has 3 replicas").await?;
     ensure!(stage.pods("orders").await?.len() == 3, "a node was removed although its replicas have no place");

@@ -13,7 +13,7 @@ use serde_json::json;
 
 const CLUSTER: &str = "orders";
 const USER: &str = "
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata: {name: counter}
 spec: {cluster: orders, grants: [{table: default, rights: [Read, Write]}]}";
@@ -22,7 +22,7 @@ const PROGRAMS: [(&str, [&str; 2]); 2] =
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::cluster(CLUSTER, 3);
-    orders.spec.security = None;
+    orders.spec.security = crds::cluster::Security::default();
     stage.ensure_operator().await?;
     stage.declare(&orders).await?;
     stage.declare(&samples::table("default", CLUSTER)).await?;

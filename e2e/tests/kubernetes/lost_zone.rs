@@ -30,7 +30,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::with_repair_delay(orders, "20s");
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     checker.await_more_writes(300).await?;
-    stage.patch::<KVCluster>("orders", &json!({ "spec": { "engine": { "memory": "1Gi" } } })).await?;
+    stage.patch::<KVCluster>("orders", &json!({ "spec": { "config": { "memory": "1GiB" } } })).await?;
     stage.await_reason::<KVCluster>("orders", INVALID).await?;
     stage.await_survives("orders", Survives::Zone).await?;
     await_endpoints(stage, &[]).await?;

@@ -69,7 +69,7 @@ async fn rejected_updates(stage: &Stage) -> anyhow::Result<()> {
         (privileged, "violates PodSecurity"),
     ] {
         stage.declare(&cluster).await?;
-        stage.await_reason::<KVCluster>("orders", ("Progressing", "False", "ObjectRejected", phrase)).await?;
+        stage.await_reason::<KVCluster>("orders", ("Stalled", "True", "ObjectRejected", phrase)).await?;
         stage.await_event("orders", phrase).await?;
         stage.await_condition::<KVCluster>("orders", "Ready", "True").await?;
         ensure!(stage.pod_uids("orders").await? == before, "a pod was deleted in spite of {phrase:?}");

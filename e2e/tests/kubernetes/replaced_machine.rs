@@ -35,7 +35,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     ensure!(stage.kube.is_machine_ready(&machine).await?, "Kubernetes noticed the dead machine first");
     stage.record("budget follows a dead machine after", format!("{} ms", killed.elapsed().as_millis()));
 
-    stage.await_reason::<KVCluster>("orders", ("Progressing", "False", "Blocked", "add a machine")).await?;
+    stage.await_reason::<KVCluster>("orders", ("Stalled", "True", "Blocked", "add a machine")).await?;
     stage.log("the status asks for a machine");
     stage.kube.uncordon_all().await?;
     let added = Instant::now();

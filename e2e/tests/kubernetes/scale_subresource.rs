@@ -9,10 +9,12 @@ use anyhow::{Context as _, ensure};
 use crds::{ByteQuantity, KVCluster, KVTable, KVTableSpec};
 use e2e::kubernetes::conditions::is_settled;
 use e2e::kubernetes::workload_checker::WorkloadChecker;
-use e2e::kubernetes::{Stage, samples};
+use e2e::kubernetes::{Stage, pods, samples};
 use e2e::until::poll;
 use e2e::{TIMEOUT, bulk_data};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::ListParams;
 use serde_json::json;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +27,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.ensure_operator().await?;
     quick_start(stage).await?;
     autoscaler(stage).await?;
-    named_pool(stage).await?;
+    second_pool(stage).await?;
     stage.delete::<KVCluster>("orders").await?;
     idle_table(stage).await
 }
@@ -62,12 +64,13 @@ async fn autoscaler(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Of several pools, only a named one is scaled. The role `edit` allows that, and `view` does not.
-async fn named_pool(stage: &Stage) -> anyhow::Result<()> {
-    let pools = [samples::pool("extra", 0), crds::cluster::Pool::new("main", 4)];
-    stage.patch::<KVCluster>("orders", &json!({ "spec": { "pools": pools } })).await?;
-    expect_error(stage, "scale kvc/orders --replicas=1", "set spec.scaledPool").await?;
-    stage.patch::<KVCluster>("orders", &json!({ "spec": { "scaledPool": "extra" } })).await?;
+/// Of several pools, only one without its own size is scaled. The role `edit` allows that, and `view` does not.
+async fn second_pool(stage: &Stage) -> anyhow::Result<()> {
+    let main = crds::cluster::Pool::new("main", 4);
+    stage.patch::<KVCluster>("orders", &json!({ "spec": { "pools": [main] } })).await?;
+    expect_error(stage, "scale kvc/orders --replicas=1", "have no effect").await?;
+    let extra = crds::cluster::Pool { replicas: None, ..samples::pool("extra", 0) };
+    stage.patch::<KVCluster>("orders", &json!({ "spec": { "pools": [extra, main], "replicas": 0 } })).await?;
     await_size(stage, "orders", 0).await?;
 
     for role in ["view", "edit"] {
@@ -78,17 +81,19 @@ async fn named_pool(stage: &Stage) -> anyhow::Result<()> {
     stage.kubectl("scale kvc/orders --current-replicas=0 --replicas=1 --as=edit").await?;
     await_size(stage, "orders", 1).await?;
     let selector = stage.kubectl("get kvc/orders --subresource=scale -o jsonpath={.status.selector}").await?;
-    let selected = stage.kubectl(&format!("get pods --selector={selector} -o name")).await?;
-    ensure!(selected.trim() == "pod/orders-extra-0-0", "{selector} selects {selected}");
+    let selected =
+        pods::uids(&stage.api::<Pod>().list(&ListParams::default().labels(&selector)).await?.items);
+    ensure!(selected.keys().eq(["orders-extra-0-0"]), "{selector} selects {selected:?}");
     let pods = stage.pods("orders").await?.len();
     ensure!(pods == 5, "the cluster has {pods} pods");
-    stage.log("a named pool was scaled");
+    stage.log("a second pool was scaled");
     Ok(())
 }
 
 async fn idle_table(stage: &mut Stage) -> anyhow::Result<()> {
     let mebibytes = bulk_data::mebibytes_or(2_048);
     let mut cluster = samples::deleting_claims(samples::cluster("archive", 3));
+    cluster.spec.pools[0].replicas = None;
     cluster.spec.pools[0].storage.size = ByteQuantity::new("10Gi");
     stage.declare(&cluster).await?;
     stage.declare(&KVTable::new("files", KVTableSpec::of_cluster("archive"))).await?;
@@ -112,7 +117,7 @@ async fn idle_table(stage: &mut Stage) -> anyhow::Result<()> {
 
     expect_error(stage, "scale kvc/archive --replicas=0", "set hibernate: Enabled").await?;
     stage.kubectl("scale kvc/archive --replicas=2").await?;
-    let why = ("Progressing", "False", "Blocked", "a table has 3 replicas");
+    let why = ("Stalled", "True", "Blocked", "a table has 3 replicas");
     stage.await_reason::<KVCluster>("archive", why).await?;
     let nodes = checker.cluster().await?.nodes;
     ensure!(nodes.len() == 6 && nodes.iter().all(|node| node.state == "serving"), "the nodes are {nodes:?}");
@@ -125,13 +130,12 @@ async fn idle_table(stage: &mut Stage) -> anyhow::Result<()> {
     checker.verify_random("files", mebibytes).await
 }
 
-/// Waits until the subresource and the pool have this size, and no operation is in progress.
+/// Waits until the subresource has this size, and no operation is in progress.
 async fn await_size(stage: &Stage, name: &str, replicas: i32) -> anyhow::Result<()> {
     poll(&format!("{name} is scaled to {replicas}"), MOVES_TIMEOUT, POLL_INTERVAL, async || {
         let cluster = stage.api::<KVCluster>().get(name).await?;
-        let own = cluster.scaled_pool().context("no pool is scaled")?.replicas.or(cluster.spec.replicas);
-        let sizes = [cluster.spec.replicas, own, cluster.status.as_ref().and_then(|status| status.replicas)];
-        ensure!(sizes == [Some(replicas); 3], "the spec, the pool and the status have {sizes:?}");
+        let sizes = [Some(cluster.spec.replicas), cluster.status.as_ref().and_then(|status| status.replicas)];
+        ensure!(sizes == [Some(replicas); 2], "the spec and the status have {sizes:?}");
         is_settled(&cluster)
     })
     .await

@@ -20,7 +20,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
 
     let people: KVTable = serde_json::from_value(json!({
-        "apiVersion": "kv.trilith.dev/v1alpha1",
+        "apiVersion": "kv.trilith.dev/v1beta1",
         "kind": "KVTable",
         "metadata": { "name": PEOPLE },
         "spec": {

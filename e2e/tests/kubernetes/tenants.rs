@@ -25,7 +25,7 @@ const LOAD_BALANCER: &str = "balancer.example.test";
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.ensure_operator().await?;
     let mut orders = samples::cluster("orders", 3);
-    orders.spec.security = None;
+    orders.spec.security = crds::cluster::Security::default();
     orders.spec.listeners.service.type_ = ServiceType::NodePort;
     stage.declare(&orders).await?;
     stage.declare(&samples::table("default", "orders")).await?;

@@ -54,7 +54,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     }
     stage.ensure_operator().await?;
     let store = start_store(stage).await?;
-    orders.spec.security.as_mut().context("the cluster has no security mode")?.mode = SecurityMode::Required;
+    orders.spec.security.mode = SecurityMode::Required;
     orders.spec.listeners.redis = Switch::Enabled;
     // Without a schedule, the restore needs all changes of the run.
     orders.spec.backup = Some(Backup {

@@ -51,7 +51,7 @@ async fn upgrade(stage: &mut Stage, old: &Release, new: &Release) -> anyhow::Res
     install(stage, old).await?;
     let store = start_store(stage).await?;
     let orders = json!({
-        "apiVersion": "kv.trilith.dev/v1alpha1",
+        "apiVersion": "kv.trilith.dev/v1beta1",
         "kind": "KVCluster",
         "metadata": { "name": "orders" },
         "spec": {

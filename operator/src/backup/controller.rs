@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crds::cluster::Retention;
-use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
+use crds::conditions::{Finding, Progress, Reason, merge_conditions};
 use crds::{KVBackup, KVBackupStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -16,14 +16,14 @@ use crate::cluster::last_valid;
 use crate::cluster::validate::is_being_restored;
 use crate::context::Context;
 use crate::dataplane::{Member, NamespacedName, percent, stable_message};
-use crate::reconciler::{NextReconcile, Pass, ReconciledResource};
+use crate::reconciler::{self, NextReconcile, Pass, ReconciledResource};
 use crate::runtime::objects;
 
 /// How often the progress is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The reason and the message of the condition `Complete`.
-type Progress = (Reason, String);
+/// The reason and the message of the condition `Ready`.
+type State = (Reason, String);
 
 impl ReconciledResource for KVBackup {
     fn cluster_name(&self) -> Option<&str> {
@@ -53,24 +53,26 @@ impl ReconciledResource for KVBackup {
             objects::patch_status(&context.client, self, &before, after).await?;
             return Ok(NextReconcile::Done);
         }
-        let progress = match last_valid::cluster(context, key) {
+        let state = match last_valid::cluster(context, key) {
             None => Ok((Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
             Some(cluster) if is_being_restored(&cluster) => {
                 Ok((Reason::ClusterNotReady, "the cluster is being restored from a backup".to_owned()))
             }
             Some(_) => advance(&mut after, context, key, now).await,
         };
-        let (reason, message) = progress.unwrap_or_else(|error| {
+        let (reason, message) = state.unwrap_or_else(|error| {
             let reason = if error.is_unreachable() { Reason::ClusterNotReady } else { Reason::Rejected };
             (reason, stable_message(&error))
         });
-        let status = ConditionStatus::from(reason == Reason::AsDeclared);
         let is_new = before.conditions.iter().all(|known| known.reason != reason.as_str());
         if is_new && matches!(reason, Reason::BackupFailed | Reason::Rejected) {
             context.events.publish_warning(&self.object_ref(&()), reason.as_str(), &message).await;
         }
-        let complete = Finding { type_: ConditionType::Complete, status, reason, message };
-        after.conditions = merge_conditions(&before.conditions, &[complete], generation, now);
+        let is_complete = reason == Reason::AsDeclared;
+        let progress =
+            if is_complete { Progress::Done } else { reconciler::progress(reason, message.clone()) };
+        let conditions = progress.conditions(Finding::ready(is_complete, reason, message));
+        after.conditions = merge_conditions(&before.conditions, &conditions, generation, now);
         let has_ended = after.ended_at.is_some();
         objects::patch_status(&context.client, self, &before, after).await?;
         Ok(match reason {
@@ -87,7 +89,7 @@ async fn advance(
     context: &Context,
     key: &NamespacedName,
     now: Timestamp,
-) -> Result<Progress, ClientError> {
+) -> Result<State, ClientError> {
     let Some(id) = status.id.clone() else {
         return start(status, &member(context, key).await?).await;
     };
@@ -126,7 +128,7 @@ async fn advance(
 ///
 /// If the operator stops before the status has the id, the next one starts another backup. The first one
 /// stays in the store, like those of a schedule.
-async fn start(status: &mut KVBackupStatus, member: &Member) -> Result<Progress, ClientError> {
+async fn start(status: &mut KVBackupStatus, member: &Member) -> Result<State, ClientError> {
     let wait_for = |job: &str| (Reason::BackingUp, format!("waiting until job {job} has ended"));
     let last = member.job().and_then(|last| last.job.as_ref());
     if let Some(running) = last.filter(|job| job.ended_ms == 0) {
@@ -142,7 +144,7 @@ async fn start(status: &mut KVBackupStatus, member: &Member) -> Result<Progress,
     Ok((Reason::BackingUp, "the backup is being created".to_owned()))
 }
 
-fn complete(status: &mut KVBackupStatus, summary: &BackupSummary) -> Progress {
+fn complete(status: &mut KVBackupStatus, summary: &BackupSummary) -> State {
     status.percent = Some(100);
     status.moment = time(summary.moment_ms);
     status.bytes = i64::try_from(summary.bytes).ok();

@@ -61,7 +61,7 @@ pub enum BlockCause {
     SafetyCheck,
     /// The data plane rejected the step.
     DataPlane,
-    /// The data plane did not respond.
+    /// The data plane or the API server did not respond.
     Unreachable,
     /// The API server rejected the step.
     ApiServer,
@@ -170,8 +170,9 @@ impl Executor<'_> {
     /// Whether the status already contains this message.
     pub fn is_in_status(&self, why: &str) -> bool {
         let conditions = self.resource.status.iter().flat_map(|status| &status.conditions);
-        let mut progressing = conditions.filter(|condition| condition.type_ == "Progressing");
-        progressing.any(|condition| condition.message.ends_with(why))
+        let mut progress =
+            conditions.filter(|condition| matches!(&*condition.type_, "Reconciling" | "Stalled"));
+        progress.any(|condition| condition.message.ends_with(why))
     }
 
     async fn execute_step(&self, step: &Step) -> StepResult {
@@ -423,12 +424,16 @@ fn data_plane(error: trilith_client::Error) -> (BlockCause, String) {
 }
 
 fn api_server(error: kube::Error) -> (BlockCause, String) {
-    (BlockCause::ApiServer, objects::api_error_message(&error))
+    let by = if objects::is_rejection(&error) { BlockCause::ApiServer } else { BlockCause::Unreachable };
+    (by, objects::api_error_message(&error))
 }
 
 fn object(error: ObjectError) -> (BlockCause, String) {
-    let by =
-        if matches!(error, ObjectError::Stale { .. }) { BlockCause::Conflict } else { BlockCause::ApiServer };
+    let by = match &error {
+        ObjectError::Stale { .. } => BlockCause::Conflict,
+        ObjectError::Rejected { source, .. } if !objects::is_rejection(source) => BlockCause::Unreachable,
+        _ => BlockCause::ApiServer,
+    };
     (by, error.to_string())
 }
 

@@ -35,7 +35,7 @@ use serde_json::json;
 
 use super::objects::inheritance::inherit;
 use super::objects::{labels, names};
-use super::validate::{declared_certificates, security};
+use super::validate::declared_certificates;
 use crate::context::{CertificateSecrets, Context, Data, ReadSecret};
 use crate::dataplane::{BadCertificate, ClusterView, PeerTls};
 use crate::reconciler::Pass;
@@ -81,24 +81,23 @@ pub enum Purpose {
     Peers,
 }
 
-/// The Secrets of a cluster, which are read again if that is due. None: the cluster has no certificates.
-pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<CertificateSecrets> {
+/// The Secrets of a cluster, which are read again if that is due.
+pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> CertificateSecrets {
     let context = pass.context;
     let now = pass.now.as_second();
     let known = context.certificates.lock().get(&pass.cluster).cloned();
-    // While security is switched off, the nodes still need the last certificates.
-    let Some(security) = security(cluster) else { return known };
+    let security = &cluster.spec.security;
     let read_for = (cluster.uid(), security.certificates.clone());
     let same_spec = known.as_ref().filter(|known| known.read_for == read_for);
-    if same_spec.is_some_and(|known| now < known.read_again_at) {
-        return known;
+    if let Some(known) = same_spec.filter(|known| now < known.read_again_at) {
+        return known.clone();
     }
     let source = |purpose: Purpose| {
         read(
             context,
             cluster,
-            purpose.source(&pass.cluster.name, &security),
-            purpose.declared(&security).is_some(),
+            purpose.source(&pass.cluster.name, security),
+            purpose.declared(security).is_some(),
         )
     };
     let clients_source = source(Purpose::Clients).await;
@@ -127,7 +126,7 @@ pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<Certificate
     if secrets.client_authorities != known_authorities {
         context.user_queue.add(pass.cluster.clone());
     }
-    Some(secrets)
+    secrets
 }
 
 /// Plans and applies steps until the certificates are current, or wait for the nodes. Returns the last plan.
@@ -138,7 +137,7 @@ pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&C
     let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
     let services = caches::of_cluster(&pass.context.caches.services, &pass.cluster);
     for round in 0..MAX_ROUNDS {
-        let Some(secrets) = observe(pass, cluster).await else { break };
+        let secrets = observe(pass, cluster).await;
         let is_paused = pass.is_paused;
         let now = pass.now.as_second();
         last = plan::plan(&Inputs {

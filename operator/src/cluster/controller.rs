@@ -2,26 +2,24 @@
 
 use std::time::Duration;
 
-use crds::annotations::SECURITY;
-use crds::cluster::{Retention, Security, SecurityMode};
+use crds::cluster::Retention;
 use crds::conditions::{Reason, merge_conditions};
 use crds::{KVCluster, KVClusterStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
-use kube::{Api, Resource, ResourceExt};
+use kube::Resource;
 use proto::v1::ClusterEvent;
 use proto::v1::problem::Kind as ProblemKind;
-use serde_json::json;
 
 use super::admission;
 use super::apply::{BlockCause, Executor, Outcome};
 use super::certificates;
 use super::intent::Intent;
 use super::last_valid;
+use super::notes::{DefaultImage, Notes};
 use super::observe::{self, ClusterState};
 use super::owned_objects;
 use super::plan::{Plan, Problem, Restore, Step, plan_deletion, restore_state};
-use super::scale_subresource;
 use super::stateful_sets;
 use super::status::{Facts, Report, deletion_report, invalid_report, metrics_refresh_in, status, tag};
 use super::validate::{InvalidSpec, ValidCluster, validate};
@@ -59,8 +57,7 @@ impl ReconciledResource for KVCluster {
         if pass.is_deleted {
             return Box::pin(reconcile_deletion(self, pass, &found)).await;
         }
-        let resource = declare_security(pass, effective, &found).await?;
-        Box::pin(reconcile_spec(&resource, invalid.as_ref(), pass, found)).await
+        Box::pin(reconcile_spec(&effective, invalid.as_ref(), pass, found)).await
     }
 
     fn forget(context: &Context, key: &NamespacedName) {
@@ -78,14 +75,15 @@ async fn reconcile_spec(
     let context = pass.context;
     let key = &pass.cluster;
     let now = pass.now;
-    let tls = certificates::observe(pass, resource).await.and_then(|secrets| secrets.tls);
-    observe::query_data_plane(&context.connections, key, tls, &mut found).await;
+    let tls = certificates::observe(pass, resource).await.tls;
+    observe::query_data_plane(&context.connections, key, (tls, resource.spec.security.mode), &mut found)
+        .await;
     // Certificates have a plan of their own. Otherwise a mistake in the spec would stop the cluster once they
     // expire.
     let certified = certificates::reconcile(pass, resource, found.observed.data.known()).await;
     let recorded = recorded_image(resource, &found);
     let cluster = match validate(resource, &context.node_image, recorded.as_deref()) {
-        Ok(cluster) => cluster,
+        Ok(cluster) => ValidCluster { starts_secure: cluster.starts_secure && !found.is_open(), ..cluster },
         Err(error) => {
             report_invalid(resource, context, invalid.unwrap_or(&error), now).await?;
             return Ok(next_reconcile(certified.requeue, &Outcome::default(), false));
@@ -101,7 +99,7 @@ async fn reconcile_spec(
             Box::pin(observe::find_predecessor(&context.connections, key, &own)).await;
     }
     let plan = Box::pin(admission::plan_with_dry_runs(context, &cluster, &intent, &mut found)).await;
-    let (outcome, refused) = Box::pin(execute(resource, invalid, context, &cluster, &found, &plan)).await;
+    let (outcome, refused) = Box::pin(execute(resource, context, &cluster, &intent, &found, &plan)).await;
     let refused = refused.or_else(|| Some((Reason::CertificatesMissing, certified.problem?)));
 
     let facts = Facts {
@@ -114,11 +112,7 @@ async fn reconcile_spec(
         api_error: refused.as_ref().map(|(reason, why)| (*reason, why.as_str())),
     };
     let before = resource.status.clone().unwrap_or_default();
-    let after = KVClusterStatus {
-        ca_rotation: certified.rotation,
-        last_valid_spec: last_valid::record(resource),
-        ..status(&before, facts, now)
-    };
+    let after = KVClusterStatus { ca_rotation: certified.rotation, ..status(&before, facts, now) };
     if let Some(invalid) = invalid.filter(|_| before.observed_generation != after.observed_generation) {
         context.events.publish_warning(&resource.object_ref(&()), "Invalid", &invalid.to_string()).await;
     }
@@ -133,37 +127,30 @@ async fn reconcile_spec(
     Ok(next_reconcile(planned, &outcome, refused.is_some()))
 }
 
-/// Records that a new cluster requires TLS and authentication from the start, unless its spec says
-/// otherwise. A running cluster that is open stays so.
-async fn declare_security(
-    pass: &Pass<'_>,
-    mut resource: KVCluster,
-    found: &ClusterState,
-) -> kube::Result<KVCluster> {
-    let is_other = |security: &Security| security.mode != SecurityMode::Required;
-    let is_decided = resource.spec.security.as_ref().is_some_and(is_other)
-        || resource.annotations().contains_key(SECURITY);
-    let exists = !found.sets.is_empty() || found.observed.recorded.cluster_version.is_some();
-    // The cache may not have the annotation of a new cluster yet, and `kubectl replace` removes it.
-    let is_open = exists && !found.observed.recorded.is_secure && !found.starts_secure();
-    if is_decided || is_open || pass.is_paused {
-        return Ok(resource);
+/// The notes after this reconcile.
+fn notes(resource: &KVCluster, cluster: &ValidCluster, intent: &Intent, found: &ClusterState) -> Notes {
+    let observed = &found.observed;
+    let is_restored =
+        matches!(restore_state(intent, observed), Some(Restore::Complete(_) | Restore::Recorded));
+    let names_image = resource.spec.image.is_some() || resource.spec.version.is_some();
+    let proven =
+        resource.status.as_ref().filter(|status| status.current_image.as_ref() == Some(&cluster.image));
+    let default_image = proven
+        .filter(|_| !names_image)
+        .map(|status| DefaultImage { image: cluster.image.clone(), cluster_version: status.cluster_version });
+    Notes {
+        last_valid_spec: Some(resource.spec.clone()),
+        default_image: default_image.or_else(|| found.notes.default_image.clone()),
+        restore_hash: intent.restore.as_ref().filter(|_| is_restored).map(|sources| sources.hash.clone()),
+        missing_pods: observed.templates.keys().filter_map(|pool| observed.missing_pod(pool)).collect(),
     }
-    let api: Api<KVCluster> = Api::namespaced(pass.context.client.clone(), &pass.cluster.namespace);
-    let exactly = resource.resource_version();
-    let patch =
-        json!({ "metadata": { "annotations": { SECURITY: "Required" }, "resourceVersion": exactly } });
-    let patched = objects::merge_patch(&api, &resource.name_any(), &patch).await?;
-    resource.metadata.resource_version = patched.metadata.resource_version;
-    resource.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
-    Ok(resource)
 }
 
 async fn execute(
     resource: &KVCluster,
-    invalid: Option<&InvalidSpec>,
     context: &Context,
     cluster: &ValidCluster,
+    intent: &Intent,
     found: &ClusterState,
     plan: &Plan,
 ) -> (Outcome, Option<(Reason, String)>) {
@@ -176,20 +163,27 @@ async fn execute(
             refused.get_or_insert(why);
         }
     };
-    let object = |error: ObjectError| {
-        let taken = matches!(error, ObjectError::NameConflict { .. });
-        (if taken { Reason::ObjectConflict } else { Reason::ObjectRejected }, error.to_string())
+    let failure = |error: &kube::Error| match objects::is_rejection(error) {
+        true => Reason::ObjectRejected,
+        false => Reason::Unreachable,
     };
-    let api_server = |error: kube::Error| (Reason::ObjectRejected, objects::api_error_message(&error));
-    if invalid.is_none() {
-        note(scale_subresource::synchronize(&context.client, resource).await.map_err(api_server));
-    }
+    let object = |error: ObjectError| {
+        let reason = match &error {
+            ObjectError::NameConflict { .. } => Reason::ObjectConflict,
+            ObjectError::Rejected { source, .. } => failure(source),
+            ObjectError::Stale { .. } => Reason::Altering,
+            ObjectError::NotSerializable { .. } => Reason::ObjectRejected,
+        };
+        (reason, error.to_string())
+    };
+    let api_server = |error: kube::Error| (failure(&error), objects::api_error_message(&error));
+    note(notes(resource, cluster, intent, found).store(context, cluster).await.map_err(object));
     note(owned_objects::apply(context, cluster, &found.observed, plan).await.map_err(object));
     let executor = Executor::new(context, resource, Some(cluster), found, plan);
     let outcome = executor.execute().await;
     // The plan may name a template whose step was blocked.
     if plan.steps.is_empty() {
-        note(executor.apply_stateful_sets().await.map_err(|why| (Reason::ObjectRejected, why)));
+        note(executor.apply_stateful_sets().await);
         note(
             owned_objects::prune(&context.client, &context.caches, cluster, found).await.map_err(api_server),
         );
@@ -282,7 +276,7 @@ async fn update_status(
     before: &KVClusterStatus,
     after: KVClusterStatus,
 ) -> Result<(), kube::Error> {
-    context.metrics.cluster(&caches::namespaced_name(resource), &after.conditions);
+    context.metrics.cluster(&caches::namespaced_name(resource), &after);
     objects::patch_status(&context.client, resource, before, after).await
 }
 
@@ -353,8 +347,9 @@ async fn publish_past_problems(
     }
 }
 
-/// The image to keep if the spec sets none: the last one that was healthy. None if no image was
-/// healthy yet; then the operator's default applies.
+/// The image if the spec sets none: the one that the cluster last had with such a spec, so that a revert
+/// reverts it, or else the last one that was healthy. None if no image was healthy yet; then the operator's
+/// default applies.
 ///
 /// The image is chosen once for each change of the spec. If the operator is upgraded during an
 /// update or during the first deployment, the operation continues with the same image.
@@ -363,6 +358,11 @@ fn recorded_image(resource: &KVCluster, found: &ClusterState) -> Option<String> 
     let decided = status.filter(|status| status.observed_generation == resource.metadata.generation);
     if let Some(image) = decided.and_then(|status| status.image.clone()) {
         return Some(image);
+    }
+    let cluster_version = status.and_then(|status| status.cluster_version);
+    let earlier = found.notes.default_image.as_ref();
+    if let Some(earlier) = earlier.filter(|earlier| earlier.cluster_version == cluster_version) {
+        return Some(earlier.image.clone());
     }
     if !found.observed.was_created() {
         return None;

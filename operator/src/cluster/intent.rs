@@ -142,7 +142,7 @@ impl From<&ValidCluster> for Intent {
                 approved: cluster.rebalance.approved_plan.clone(),
             },
             claims_when_scaled: cluster.claim_retention.when_scaled,
-            security: cluster.security.as_ref().map_or(SecurityMode::Open, |security| security.mode),
+            security: cluster.security.mode,
             restore: cluster.restore.clone(),
             declared_in: format!("KVCluster {}/{}", cluster.namespace, cluster.name),
             settings: cluster.runtime_settings.clone(),

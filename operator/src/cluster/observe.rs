@@ -8,6 +8,7 @@ use crds::annotations::{
     CLUSTER_ID, FENCED, FIRST_CLAIM, INPUTS_HASH, KUBECTL_RESTARTED_AT, NODE_ID, POOL, PULL_HASH,
     REMOVED_NODE, RESTARTED_AT,
 };
+use crds::cluster::SecurityMode;
 use crds::cluster::status::NodeState;
 use crds::conditions::{ConditionType, Reason, find_condition};
 use crds::{ByteQuantity, KVCluster, KVClusterStatus};
@@ -23,13 +24,14 @@ use super::annotations::{
     DRAINED_NODE, FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, PLACEMENT, RETRIED_AT,
 };
 use super::machines;
+use super::notes::Notes;
 use super::objects::{
     names,
     ports::{GRPC, PEER},
 };
 use super::observed::{
-    Claim, FailedChange, Identity, Machine, MissingPod, ObservedCluster, Pod, PoolTemplate, Predecessor,
-    RecordedStatus, RestartRequests, Seat, Set, Volume,
+    Claim, FailedChange, Identity, Machine, ObservedCluster, Pod, PoolTemplate, Predecessor, RecordedStatus,
+    RestartRequests, Seat, Set, Volume,
 };
 use super::stateful_sets;
 use super::validate::ValidCluster;
@@ -63,6 +65,7 @@ pub struct ClusterState {
     pub cluster_id: ClusterId,
     /// Why the data plane is unreachable.
     pub unreachable_reason: String,
+    pub notes: Notes,
 }
 
 impl ClusterState {
@@ -77,10 +80,16 @@ impl ClusterState {
         self.sets.values().find_map(|set| stateful_sets::image(&set.spec.as_ref()?.template))
     }
 
-    /// Whether the nodes require security from their first second on.
-    pub fn starts_secure(&self) -> bool {
+    /// Whether the nodes require security now, or from their first second on.
+    pub fn is_secure(&self) -> bool {
         let mut specs = self.sets.values().filter_map(|set| set.spec.as_ref());
-        specs.any(|spec| stateful_sets::starts_secure(&spec.template))
+        self.observed.recorded.is_secure || specs.any(|spec| stateful_sets::starts_secure(&spec.template))
+    }
+
+    /// Whether the cluster exists, and does not require security yet. A node that started with it could not join.
+    pub fn is_open(&self) -> bool {
+        let exists = !self.sets.is_empty() || self.observed.recorded.cluster_version.is_some();
+        exists && !self.is_secure()
     }
 }
 
@@ -124,6 +133,7 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
             pod.problem = format!("it cannot be scheduled: {missing}");
         }
     }
+    let notes = Notes::cached(caches, cluster);
     let observed = ObservedCluster {
         now,
         pods,
@@ -133,11 +143,11 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
         templates: sets.iter().rev().map(|(seat, set)| (seat.pool.clone(), template_of(set))).collect(),
         machines,
         data: DataPlane::Unknown,
-        recorded: recorded(status),
+        recorded: recorded(status, &notes),
         predecessor: Predecessor::Unknown,
         rejections: BTreeMap::new(),
     };
-    ClusterState { observed, sets, hosts, cluster_id, ..ClusterState::default() }
+    ClusterState { observed, sets, hosts, cluster_id, notes, ..ClusterState::default() }
 }
 
 /// Asks the nodes which cluster has the newest backups of a name.
@@ -154,8 +164,7 @@ pub async fn find_predecessor(
     }
 }
 
-/// What the previous status has recorded about the data plane.
-fn recorded(status: KVClusterStatus) -> RecordedStatus {
+fn recorded(status: KVClusterStatus, notes: &Notes) -> RecordedStatus {
     let members = status.nodes.into_iter().filter(|node| node.state != NodeState::Removed);
     let available = find_condition(&status.conditions, ConditionType::Available);
     let unavailable = available.filter(|available| available.status != "True");
@@ -166,15 +175,11 @@ fn recorded(status: KVClusterStatus) -> RecordedStatus {
     });
     let holds =
         |type_| find_condition(&status.conditions, type_).is_some_and(|condition| condition.status == "True");
-    let missing_pods = status.pools.into_iter().filter_map(|pool| {
-        let missing = pool.missing_pod?;
-        let seat = Seat { pool: pool.name, ordinal: u32::try_from(missing.ordinal).ok()? };
-        Some(MissingPod { seat, inputs: missing.inputs_hash, since: missing.since.0.as_second() })
-    });
     RecordedStatus {
-        missing_pods: missing_pods.collect(),
+        missing_pods: notes.missing_pods.clone(),
         is_secure: holds(ConditionType::Secure),
-        restore_hash: status.restore_hash,
+        // The status may not have the result yet.
+        restore_hash: notes.restore_hash.clone().filter(|_| holds(ConditionType::Restored)),
         cluster_version: status.cluster_version.and_then(|version| u32::try_from(version).ok()),
         members: members.filter_map(|node| Some((node.id?.parse().ok()?, node.name))).collect(),
         unavailable_since,
@@ -224,7 +229,7 @@ pub async fn find_missing_secret(client: &Client, cluster: &ValidCluster, found:
 pub async fn query_data_plane(
     connections: &Connections,
     key: &NamespacedName,
-    tls: Option<PeerTls>,
+    (tls, declared): (Option<PeerTls>, SecurityMode),
     found: &mut ClusterState,
 ) {
     if found.hosts.is_empty() {
@@ -233,31 +238,28 @@ pub async fn query_data_plane(
         "no pod has an address yet".clone_into(&mut found.unreachable_reason);
         return;
     }
-    found.uses_tls = tls.is_some();
-    let open = |found: &ClusterState, tls| connections.connect(key, found.cluster_id, endpoints(found), tls);
-    let mut connected = open(found, tls);
-    let mut response = match &connected {
-        Ok(connection) => connection.observe().await,
-        Err(_) => Ok(None),
-    };
+    let mut attempts = vec![tls];
     // Nodes that were started without certificates accept no TLS. A cluster that requires it never
     // gets a plain connection, because anyone could respond.
-    let requires_tls = found.observed.recorded.is_secure || found.starts_secure();
-    if found.uses_tls && !requires_tls && response.as_ref().is_err_and(trilith_client::Error::is_unreachable)
-    {
-        found.uses_tls = false;
-        connected = open(found, None);
-        if let Ok(connection) = &connected {
-            response = connection.observe().await;
+    if attempts[0].is_some() && !found.is_secure() {
+        attempts.insert(usize::from(declared != SecurityMode::Open), None);
+    }
+    let mut connected = None;
+    let mut response = Ok(None);
+    for tls in attempts {
+        found.uses_tls = tls.is_some();
+        match connections.connect(key, found.cluster_id, endpoints(found), tls) {
+            Ok(connection) => response = connected.insert(connection).observe().await,
+            Err(error) => {
+                found.unreachable_reason = stable_message(&error);
+                return;
+            }
+        }
+        if response.is_ok() {
+            break;
         }
     }
-    let connection = match connected {
-        Ok(connection) => connection,
-        Err(error) => {
-            found.unreachable_reason = stable_message(&error);
-            return;
-        }
-    };
+    let Some(connection) = connected else { return };
     match response {
         Ok(Some(view)) => found.observed.data = DataPlane::Known(Box::new(view)),
         Ok(None) => {

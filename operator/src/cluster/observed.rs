@@ -39,7 +39,7 @@ pub struct ObservedCluster {
     pub machines: BTreeMap<String, Machine>,
     /// The view of the data plane.
     pub data: DataPlane,
-    /// What the status has recorded.
+    /// What the status and the notes have recorded.
     pub recorded: RecordedStatus,
     /// The last cluster that has saved backups under this namespace and name.
     pub predecessor: Predecessor,
@@ -57,7 +57,7 @@ pub struct NewPod {
 }
 
 /// A pod that its `StatefulSet` has not created.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingPod {
     pub seat: Seat,
     /// The hash of the inputs in the template of the `StatefulSet`.
@@ -80,8 +80,8 @@ pub enum Predecessor {
     Found(ClusterId),
 }
 
-/// What the status has recorded about the data plane. It is needed while the cluster does not
-/// respond.
+/// What earlier reconciles have recorded in the status and in the notes. Most of it is needed while the
+/// cluster does not respond.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecordedStatus {
     /// The cluster version. None: the cluster has never responded.
@@ -114,7 +114,7 @@ pub struct FailedChange {
 
 /// The stable position of a pod: its pool and its ordinal there. Seats are ordered by pool name,
 /// then by ordinal as a number.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Seat {
     pub pool: String,
     /// The number in the pool. Replacements leave gaps.

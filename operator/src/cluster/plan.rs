@@ -79,8 +79,8 @@ pub struct Plan {
     pub spread_obstacle: Option<String>,
     /// Whether replicas are about to leave a cordoned machine, so that an eviction should wait.
     pub delays_evictions: bool,
-    /// The restarts that wait for a maintenance window, and when it opens.
-    pub postponed: Option<String>,
+    /// The restarts that wait for a maintenance window, or for the end of a pause.
+    pub postponed: Option<Problem>,
     /// The seconds until the next reconcile. None: when something changes.
     pub requeue: Option<u64>,
 }
@@ -210,7 +210,7 @@ pub fn plan(declared: &Intent, observed: &ObservedCluster) -> Plan {
 fn requeue(plan: &Plan, intent: &Intent, observed: &ObservedCluster) -> Option<u64> {
     let has_obstacle = !plan.problems.is_empty() || plan.spread_obstacle.is_some();
     let timers = [
-        plan.operation.map(|_| OPERATION_REQUEUE_SECONDS),
+        (plan.operation.is_some() || !plan.is_empty()).then_some(OPERATION_REQUEUE_SECONDS),
         has_obstacle.then_some(PROBLEM_REQUEUE_SECONDS),
         is_unhealthy(observed).then_some(UNHEALTHY_REQUEUE_SECONDS),
         claims::next_check(intent),
@@ -355,7 +355,7 @@ impl Problem {
         Self { reason: Reason::Blocked, message }
     }
 
-    fn failing(pod: &Pod) -> Self {
+    pub fn failing(pod: &Pod) -> Self {
         Self {
             reason: Reason::PodFailing,
             message: format!("{} does not start: {}", pod.name, pod.failure()),
@@ -445,7 +445,7 @@ impl fmt::Display for Plan {
         for problem in &self.problems {
             writeln!(f, "  ! {}: {}", problem.reason, problem.message)?;
         }
-        for note in self.spread_obstacle.iter().chain(&self.postponed) {
+        for note in self.spread_obstacle.iter().chain(self.postponed.iter().map(|problem| &problem.message)) {
             writeln!(f, "  ~ {note}")?;
         }
         Ok(())

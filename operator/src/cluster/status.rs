@@ -2,11 +2,11 @@
 //! Pure.
 
 use crds::KVClusterStatus;
+use crds::cluster::RebalanceMode;
 use crds::cluster::status::{
-    MAX_LISTED_MOVES, MAX_LISTED_PARTITIONS, MissingPod, NodeState, NodeStatus, Operation as Shown,
-    OperationKind, Partitions, PoolStatus, ProposedPlan, RolledBack,
+    MAX_LISTED_MOVES, MAX_LISTED_PARTITIONS, NodeState, NodeStatus, Operation as Shown, OperationKind,
+    Partitions, PoolStatus, ProposedPlan, RolledBack,
 };
-use crds::cluster::{Engine, RebalanceMode};
 use crds::conditions::{ConditionStatus, ConditionType, Reason, merge_conditions};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -16,12 +16,13 @@ use super::intent::Intent;
 use super::objects::labels;
 use super::observe::ClusterState;
 use super::observed::{Identity, Pod, Volume};
-use super::plan::{Operation, Plan, Restore, Step, plan_id, restore_state};
+use super::plan::{Operation, Plan, Step, plan_id};
 use super::validate::{InvalidSpec, ValidCluster};
 use crate::runtime::status_metrics;
 
 mod fault_tolerance;
 mod findings;
+mod progress;
 
 pub use fault_tolerance::survives;
 pub use findings::{Report, deletion_report, findings, invalid_report};
@@ -68,30 +69,23 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
             || known.status == ConditionStatus::True.as_str()
     };
     let known: Vec<Condition> = before.conditions.iter().filter(is_wanted).cloned().collect();
-    let is_restored =
-        matches!(restore_state(intent, observed), Some(Restore::Complete(_) | Restore::Recorded));
     let pools = pools(intent, found);
-    let scaled = pools.iter().find(|pool| Some(&pool.name) == cluster.scaled_pool.as_ref());
+    let scaled = pools.iter().filter(|pool| cluster.scaled_pools.contains(&pool.name));
     KVClusterStatus {
         observed_generation: Some(cluster.generation),
         conditions: merge_conditions(&known, &report.findings, cluster.generation, now),
         summary: Some(report.summary),
         ca_rotation: None,
         cluster_id: Some(found.cluster_id.to_string()),
-        restore_hash: intent.restore.as_ref().filter(|_| is_restored).map(|sources| sources.hash.clone()),
         image: Some(cluster.image.clone()),
         current_image: if current { Some(cluster.image.clone()) } else { before.current_image.clone() },
-        engine: if current {
-            Some(cluster.engine.clone()).filter(|engine| *engine != Engine::default())
-        } else {
-            before.engine.clone()
-        },
         version: if current { Some(tag(&cluster.image)) } else { before.version.clone() },
         cluster_version: view.map(|view| view.cluster_version.into()).or(before.cluster_version),
         ready_nodes: Some(format!("{}/{}", ready().count(), intent.nodes())),
         survives: survives(observed),
-        replicas: scaled.map(|pool| pool.replicas),
-        selector: scaled.map(|pool| labels::query(&labels::pods_of_pool(&cluster.name, &pool.name))),
+        replicas: Some(scaled.map(|pool| pool.replicas).sum()),
+        selector: (!cluster.scaled_pools.is_empty())
+            .then(|| labels::query_of_pools(&cluster.name, &cluster.scaled_pools)),
         meta_leader: view
             .and_then(|view| view.nodes.get(view.meta_leader.as_ref()?))
             .map(|node| node.name.clone())
@@ -103,7 +97,6 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         proposed_plan: proposed(intent, found),
         rolled_back: rolled_back(before, facts),
         metrics_updated_at,
-        last_valid_spec: before.last_valid_spec.clone(),
     }
 }
 
@@ -144,11 +137,6 @@ fn pools(intent: &Intent, found: &ClusterState) -> Vec<PoolStatus> {
                 declared: count(intent.replicas(&name) as usize),
                 replicas: count(pods.len()),
                 ready: count(pods.iter().filter(|pod| pod.ready).count()),
-                missing_pod: found.observed.missing_pod(&name).map(|missing| MissingPod {
-                    ordinal: count(missing.seat.ordinal as usize),
-                    inputs_hash: missing.inputs,
-                    since: Time(Timestamp::from_second(missing.since).unwrap_or_default()),
-                }),
                 updated: count(pods.iter().filter(|pod| Some(&pod.inputs) == inputs).count()),
                 name,
             }

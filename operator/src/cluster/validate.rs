@@ -7,17 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crds::annotations::{APPROVED_PLAN, FENCED, RESTARTED_AT, SECURITY};
+use crds::annotations::{APPROVED_PLAN, FENCED, RESTARTED_AT};
 use crds::cluster::{
     Certificates, LeaderTransferTimeoutAction, MAX_CLUSTER_AND_POOL_NAME_LEN, MAX_CLUSTER_NAME_LEN,
-    MAX_NODES, MaintenanceWindow, NODES_SUFFIX, Pool, Rebalance, RebalanceMode, Repair, Rollout, Security,
+    MAX_NODES, MaintenanceWindow, NODES_SUFFIX, Pool, Rebalance, RebalanceMode, Repair, Rollout,
     SecurityMode, SettingValue, Unavailability, UpdatePolicy, Weekday,
 };
 use crds::conditions::{ConditionType, find_condition};
-use crds::{ByteQuantity, KVCluster, KVClusterSpec, Switch, TimeSpan};
+use crds::{ByteQuantity, KVCluster, KVClusterSpec, TimeSpan};
 use kube::Resource;
 use placement::ClusterId;
 use proto::settings::{Scope, scope_of};
+use units::ByteSize;
 
 use super::certificates::Purpose;
 use super::objects::names;
@@ -26,7 +27,6 @@ use crate::reconciler::is_paused;
 
 mod alternative_names;
 mod backup;
-mod engine;
 mod inherited_metadata;
 mod valid_cluster;
 mod volume_mounts;
@@ -54,8 +54,13 @@ pub struct InvalidSpec(pub Vec<Problem>);
 /// The setting that lets clients authenticate without TLS.
 pub const PLAINTEXT_CLIENTS: &str = "plaintext_clients";
 /// Settings that the operator sets itself.
-const RESERVED_SETTINGS: [&str; 14] = [
+const RESERVED_SETTINGS: [&str; 19] = [
     BACKUP_NAME,
+    BACKUP_STORE,
+    "backup_credentials",
+    "backup_schedule",
+    "backup_keep",
+    "backup_test_schedule",
     "data",
     "name",
     "zone",
@@ -90,12 +95,12 @@ pub fn validate(
     let pools = problems.pools(&name, cluster);
     let config = problems.settings(&spec.config);
     let config = problems.alternative_names(&spec.listeners.alternative_names, config);
-    let config = problems.backup(spec.backup.as_ref(), config);
+    problems.memory(&config, &spec.pools);
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
     let restore = problems.restore(spec, format!("{namespace}/{name}"));
-    let (live, config): (BTreeMap<_, _>, BTreeMap<_, _>) = problems
-        .engine(&spec.engine, &spec.pools, config)
+    let (live, config): (BTreeMap<_, _>, BTreeMap<_, _>) = config
         .into_iter()
+        .chain(spec.backup.iter().flat_map(backup::settings))
         .partition(|(name, _)| scope_of(name) == Some(Scope::Live));
     let updates = problems.updates(&spec.updates);
     let rebalance = problems.rebalance(&spec.rebalance, annotation(cluster, APPROVED_PLAN));
@@ -108,13 +113,8 @@ pub fn validate(
     let (Some(uid), Some(owner), []) = (uid, owner, problems.0.as_slice()) else {
         return Err(InvalidSpec(problems.0));
     };
-    let security = security(cluster);
-    let is_required = security.as_ref().is_some_and(|security| security.mode == SecurityMode::Required);
     // It is also declared while it is off, so that it cannot be enabled by hand.
-    let plaintext_clients = security.as_ref().map(|security| {
-        let value = if security.plaintext_clients.is_enabled() { "on" } else { "off" };
-        (PLAINTEXT_CLIENTS.to_owned(), value.to_owned())
-    });
+    let plaintext_clients = Setting::Bool(spec.security.plaintext_clients.is_enabled());
     Ok(ValidCluster {
         name,
         namespace,
@@ -125,10 +125,10 @@ pub fn validate(
         image_pull_policy: spec.image_pull_policy,
         image_pull_secrets: spec.image_pull_secrets.clone(),
         pools,
-        scaled_pool: cluster.scaled_pool().map(|pool| pool.name.clone()),
+        scaled_pools: cluster.scaled_pools().map(|pool| pool.name.clone()).collect(),
         spread: spec.spread,
-        security,
-        starts_secure: is_required && was_created_secure(cluster),
+        security: spec.security.clone(),
+        starts_secure: spec.security.mode == SecurityMode::Required,
         backup_credentials: backup::credentials(spec).map(str::to_owned),
         restore,
         listeners: spec.listeners.clone(),
@@ -140,14 +140,13 @@ pub fn validate(
             .map(|(name, value)| (name, value.to_string().trim().to_owned()))
             .filter(|(_, value)| !value.is_empty())
             .chain([("snapshot_bytes_per_second".to_owned(), rebalance.bytes_per_second.to_string())])
-            .chain(plaintext_clients)
+            .chain([(PLAINTEXT_CLIENTS.to_owned(), plaintext_clients.to_string())])
             // The operator starts the moves, so that none runs during an update or a repair.
             .chain([(
                 "rebalance".to_owned(),
                 if rebalance.mode == RebalanceMode::Disabled { "off" } else { "manual" }.to_owned(),
             )])
             .collect(),
-        engine: spec.engine.clone(),
         disruption_budget: spec.pod_disruption_budget.is_enabled(),
         updates,
         restarted_at: annotation(cluster, RESTARTED_AT).map(str::to_owned),
@@ -164,32 +163,16 @@ pub fn validate(
     })
 }
 
-/// The declared security, or that with which the operator created the cluster.
-pub fn security(cluster: &KVCluster) -> Option<Security> {
-    let created = || {
-        was_created_secure(cluster).then(|| Security {
-            mode: SecurityMode::Required,
-            plaintext_clients: Switch::Disabled,
-            certificates: Certificates::default(),
-            encryption_key: None,
-            rotation_grace_period: None,
-        })
-    };
-    cluster.spec.security.clone().or_else(created)
-}
-
 /// The fields of `spec.security.certificates` that are set, with the names of their Secrets.
 pub fn declared_certificates(spec: &KVClusterSpec) -> Vec<(&'static str, &str)> {
-    let Some(security) = &spec.security else { return Vec::new() };
-    let Certificates { clients, peers, users } = &security.certificates;
+    let Certificates { clients, peers, users } = &spec.security.certificates;
     let fields = [("clients", clients), ("peers", peers), ("users", users)];
     fields.into_iter().filter_map(|(field, secret)| Some((field, secret.as_deref()?))).collect()
 }
 
 /// How long clients have to load a changed Secret, in whole seconds.
 pub fn rotation_grace_period(cluster: &KVCluster) -> Duration {
-    let declared =
-        cluster.spec.security.as_ref().and_then(|security| security.rotation_grace_period.as_ref());
+    let declared = cluster.spec.security.rotation_grace_period.as_ref();
     // The API server has checked the format.
     let declared = declared.and_then(|period| period.duration().ok());
     declared.map_or(Duration::from_hours(1), |period| Duration::from_secs(period.as_secs()))
@@ -200,12 +183,8 @@ pub fn rotation_grace_period(cluster: &KVCluster) -> Duration {
 pub fn is_being_restored(cluster: &KVCluster) -> bool {
     let status = cluster.status.as_ref();
     let restored = status.and_then(|status| find_condition(&status.conditions, ConditionType::Restored));
-    let has_source = cluster.spec.restore.is_some() || backup::store(&cluster.spec).is_some();
+    let has_source = cluster.spec.restore.is_some() || cluster.spec.backup.is_some();
     has_source && restored.is_none_or(|restored| restored.status != "True")
-}
-
-fn was_created_secure(cluster: &KVCluster) -> bool {
-    annotation(cluster, SECURITY) == Some("Required")
 }
 
 fn annotation<'a>(cluster: &'a KVCluster, name: &str) -> Option<&'a str> {
@@ -329,7 +308,7 @@ impl Problems {
             let field = || format!("spec.config[{name}]");
             let own = RESERVED_SETTINGS.contains(&name.as_str());
             if own || name.starts_with("listen_") || name.starts_with("advertise_") {
-                self.add(field(), "is set by the operator");
+                self.add(field(), "is set by the operator, or by another field of the spec");
             }
             let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
             if name.is_empty() || !name.chars().all(plain) {
@@ -341,6 +320,26 @@ impl Problems {
             }
         }
         settings
+    }
+
+    /// A node checks its other settings itself, but would only log a warning for this one.
+    fn memory(&mut self, settings: &BTreeMap<String, Setting>, pools: &[Pool]) {
+        let Some(Ok(memory)) = settings.get("memory").map(|given| given.to_string().parse::<ByteSize>())
+        else {
+            return;
+        };
+        for pool in pools {
+            let limit = pool.effective_resources().limits.and_then(|mut limits| limits.remove("memory"));
+            let Some(limit) = limit.map(|limit| ByteQuantity::new(&limit.0)) else { continue };
+            if limit.bytes().is_ok_and(|limit| limit < memory.0) {
+                let message = format!(
+                    "{memory} is more than the memory limit of pool {:?}, {}: its nodes would be killed for using \
+                     too much memory",
+                    pool.name, limit.0
+                );
+                self.add("spec.config[memory]", message);
+            }
+        }
     }
 
     fn updates(&mut self, given: &UpdatePolicy) -> Updates {

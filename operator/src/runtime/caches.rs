@@ -387,7 +387,7 @@ mod tests {
             server.seed(&format!("/api/v1/namespaces/shop/pods/{name}"), &pod);
             let mut table = KVTable::new(&name, KVTableSpec::of_cluster(&name));
             table.metadata.namespace = Some("shop".to_owned());
-            server.seed(&format!("/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvtables/{name}"), &table);
+            server.seed(&format!("/apis/kv.trilith.dev/v1beta1/namespaces/shop/kvtables/{name}"), &table);
         }
         let client = server.client();
         let mut tasks = JoinSet::new();

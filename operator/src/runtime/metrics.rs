@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crds::KVClusterStatus;
+use crds::cluster::status::Survives;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
@@ -31,9 +33,9 @@ pub struct Metrics {
 /// Counters that differ in one label.
 type Counters = Family<[(&'static str, String); 1], Counter>;
 
-/// The conditions of each cluster.
+/// The status of each cluster.
 #[derive(Debug, Clone, Default)]
-struct Clusters(Arc<Mutex<BTreeMap<NamespacedName, Vec<Condition>>>>);
+struct Clusters(Arc<Mutex<BTreeMap<NamespacedName, KVClusterStatus>>>);
 
 impl Default for Metrics {
     fn default() -> Self {
@@ -88,9 +90,9 @@ impl Metrics {
         self.leading.set(leading.into());
     }
 
-    /// Sets the conditions of a cluster.
-    pub fn cluster(&self, key: &NamespacedName, conditions: &[Condition]) {
-        self.clusters.0.lock().insert(key.clone(), conditions.to_vec());
+    /// Sets the status of a cluster.
+    pub fn cluster(&self, key: &NamespacedName, status: &KVClusterStatus) {
+        self.clusters.0.lock().insert(key.clone(), status.clone());
     }
 
     /// Removes a deleted cluster.
@@ -113,10 +115,31 @@ fn count(counters: &Counters, label: &'static str, value: &str) {
 
 impl Collector for Clusters {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.encode_conditions(&mut encoder)?;
+        self.encode_survives(&mut encoder)
+    }
+}
+
+impl Clusters {
+    fn encode_survives(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Whether all partitions keep a majority after the loss of any one machine, or zone.";
+        let mut gauges =
+            encoder.encode_descriptor("trilith_operator_cluster_survives", help, None, MetricType::Gauge)?;
+        for (NamespacedName { namespace, name }, status) in self.0.lock().iter() {
+            let Some(survives) = status.survives else { continue };
+            for (loss, needed) in [("machine", Survives::Machine), ("zone", Survives::Zone)] {
+                let labels = [("cluster_namespace", namespace.as_str()), ("cluster", name), ("loss", loss)];
+                gauges.encode_family(&labels)?.encode_gauge(&i64::from(survives >= needed))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn encode_conditions(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Conditions of clusters: 1 is True, 0 is False, -1 is Unknown.";
         let mut gauges =
             encoder.encode_descriptor("trilith_operator_cluster_condition", help, None, MetricType::Gauge)?;
-        for (NamespacedName { namespace, name }, conditions) in self.0.lock().iter() {
+        for (NamespacedName { namespace, name }, KVClusterStatus { conditions, .. }) in self.0.lock().iter() {
             for Condition { type_, reason, status, .. } in conditions {
                 let holds = match status.as_str() {
                     "True" => 1,
@@ -159,10 +182,10 @@ mod tests {
             message: String::new(),
             observed_generation: None,
         };
-        metrics.cluster(
-            &key,
-            &[condition("Ready", "False", "Rolling"), condition("Available", "Unknown", "Unreachable")],
-        );
+        let conditions =
+            vec![condition("Ready", "False", "Rolling"), condition("Available", "Unknown", "Unreachable")];
+        let survives = Some(Survives::Machine);
+        metrics.cluster(&key, &KVClusterStatus { conditions, survives, ..KVClusterStatus::default() });
         // The order of series is random.
         let text = metrics.render();
         let mut lines: Vec<_> = text.lines().collect();

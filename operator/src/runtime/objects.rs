@@ -119,6 +119,11 @@ pub fn api_error_message(error: &kube::Error) -> String {
     }
 }
 
+/// Whether the API server has rejected a request. Otherwise it has failed, and may succeed the next time.
+pub fn is_rejection(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code < 500 && !matches!(status.code, 408 | 429))
+}
+
 /// An object that the operator can apply: a typed, namespaced kind.
 pub trait ManagedObject:
     Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>

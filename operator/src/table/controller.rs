@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crds::conditions::{ConditionType, Reason, find_condition};
 use crds::{KVTable, KVTableStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
 
 use super::apply::execute;
@@ -25,6 +26,15 @@ const UNREACHABLE_REQUEUE_DELAY: Duration = Duration::from_secs(30);
 /// The shortest and the longest delay before a table is tried again that the nodes had no room for.
 /// A change of the cluster, and the deletion of a table, trigger a reconcile at once.
 const NO_ROOM: NextReconcile = NextReconcile::Backoff(Duration::from_secs(30), RESYNC_INTERVAL);
+
+/// The reasons with which a table waits for its cluster or for the operator.
+const WAITS: [Reason; 5] = [
+    Reason::ClusterNotFound,
+    Reason::ClusterNotReady,
+    Reason::Unreachable,
+    Reason::Hibernated,
+    Reason::Paused,
+];
 
 impl ReconciledResource for KVTable {
     const REPORTS_WHILE_PAUSED: bool = true;
@@ -111,8 +121,13 @@ async fn publish_new_problem(
     after: &KVTableStatus,
 ) {
     let stuck = |status: &KVTableStatus| {
-        let progressing = find_condition(&status.conditions, ConditionType::Progressing);
-        let stuck = progressing.filter(|condition| condition.status == "False" && condition.reason != "Idle");
+        // An operation in progress has its own Events.
+        let is_waiting =
+            |condition: &&Condition| WAITS.iter().any(|reason| reason.as_str() == condition.reason);
+        let stalled =
+            find_condition(&status.conditions, ConditionType::Stalled).filter(|found| found.status == "True");
+        let stuck = stalled
+            .or_else(|| find_condition(&status.conditions, ConditionType::Reconciling).filter(is_waiting));
         stuck.map(|condition| (condition.reason.clone(), condition.message.clone()))
     };
     let Some((reason, message)) = stuck(after).filter(|problem| stuck(before).as_ref() != Some(problem))

@@ -102,7 +102,8 @@ pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<ObservedTable> 
     }
     let status = cluster.status.as_ref();
     let condition = |type_| status.and_then(|status| find_condition(&status.conditions, type_));
-    let unready = condition(ConditionType::Ready).filter(|ready| ready.status != "True");
+    let ready = condition(ConditionType::Ready);
+    let unready = ready.filter(|ready| ready.status != "True");
     let available = condition(ConditionType::Available);
     let serves = available.is_some_and(|available| available.status == "True");
     let since = |condition: &Condition| now.as_second() - condition.last_transition_time.0.as_second();
@@ -115,12 +116,12 @@ pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<ObservedTable> 
     let why = match unready {
         _ if hibernated => "spec.hibernate is Enabled: all pods are stopped".to_owned(),
         Some(unready) => unready.message.clone(),
-        None if cluster.status.is_none() => "it has not been reconciled yet".to_owned(),
+        None if ready.is_none() => "it has not been reconciled yet".to_owned(),
         None => "it was ready a moment ago".to_owned(),
     };
     // A new cluster does not have enough nodes for a table yet.
-    let forming = cluster.status.is_none()
-        || unready.is_some_and(|unready| unready.reason == Reason::Bootstrapping.as_str());
+    let forming =
+        ready.is_none() || unready.is_some_and(|unready| unready.reason == Reason::Bootstrapping.as_str());
     let connection = context.connections.get(&key);
     if connection.is_none() && serves && !forming && !hibernated {
         return None;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crds::KVTableStatus;
 use crds::cluster::status::MAX_LISTED_PARTITIONS;
-use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
+use crds::conditions::{ConditionStatus, ConditionType, Finding, Progress, Reason, merge_conditions};
 use crds::table::Transactions;
 use crds::table::status::{IndexState, IndexStatus as ShownIndex, KeyCount, UnhealthyPartition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -19,7 +19,11 @@ use super::observe::{Cluster, ObservedTable};
 use super::plan::{Plan, Step};
 use super::validate::ValidTable;
 use crate::dataplane::percent;
+use crate::reconciler;
 use crate::runtime::status_metrics;
+
+/// The real reason names keys, and who can read a `KVTable` may have no right to them.
+const INDEX_FAILURE: &str = "an item cannot be indexed: `trilith table describe` names its key";
 
 /// Builds the status from the previous one.
 pub fn status(
@@ -99,8 +103,8 @@ pub fn status(
 
 /// The status of a resource with an invalid spec.
 pub fn invalid_status(before: &KVTableStatus, why: &str, generation: i64, now: Timestamp) -> KVTableStatus {
-    let invalid = |type_| finding(type_, ConditionStatus::False, Reason::Invalid, why);
-    let findings = [invalid(ConditionType::Ready), invalid(ConditionType::Progressing)];
+    let progress = Progress::Stalled(Reason::Invalid, why.to_owned());
+    let findings = progress.conditions(Finding::ready(false, Reason::Invalid, why));
     KVTableStatus {
         observed_generation: Some(generation),
         conditions: merge_conditions(&before.conditions, &findings, generation, now),
@@ -125,7 +129,7 @@ fn findings(
     outcome: &Outcome,
     unhealthy: &[&PartitionStatus],
 ) -> Vec<Finding> {
-    use ConditionType::{Degraded, Progressing, Ready};
+    use ConditionType::Degraded;
     let held = outcome.blocked.as_ref().map(|(step, failure)| match failure.reason {
         Reason::Blocked => (failure.reason, failure.message.clone()),
         _ if matches!(step, Step::Restore { .. }) && failure.reason == Reason::Rejected => {
@@ -161,34 +165,19 @@ fn findings(
     let failed = observed.restore.as_ref().filter(|restore| restore.is_permanent);
     let failed = failed.map(|restore| (Reason::RestoreFailed, restore.problem.clone()));
     let stuck = held.clone().or_else(|| plan.problem.clone()).or(failed);
-    let usable = observed.table.is_some() && restoring.is_none();
-    // A table that serves requests stays ready if a change was rejected. `Progressing` shows the
-    // rejection.
-    let blocking = if usable && held.is_none() {
-        plan.problem.clone().filter(|(reason, _)| !matches!(reason, Reason::Rejected | Reason::Paused))
-    } else {
-        stuck.clone().filter(|_| !usable)
+    let building = observed.indexes.iter().find(|status| is_building(status));
+    let building =
+        building.map(|status| (Reason::Altering, format!("index {} is being built", name_of(status))));
+    let failed_index = observed.indexes.iter().find(|status| status.state() == State::Failed);
+    let failed_index = failed_index
+        .map(|status| (Reason::Rejected, format!("index {} has failed: {INDEX_FAILURE}", name_of(status))));
+    let unapplied = stuck.clone().or(current).or(building).or(failed_index);
+    let health = match broken.clone().filter(|_| stuck.is_none()) {
+        Some((reason, message)) => Finding::ready(false, reason, message),
+        None => Finding::ready(true, Reason::AsDeclared, "all partitions are healthy"),
     };
-    let ready = match (blocking.as_ref().or(restoring.as_ref()).or(broken.as_ref()), usable) {
-        (Some((reason, message)), _) => finding(Ready, ConditionStatus::False, *reason, message),
-        (None, false) => {
-            finding(Ready, ConditionStatus::False, Reason::Creating, "the table is being created")
-        }
-        (None, true) => {
-            finding(Ready, ConditionStatus::True, Reason::AsDeclared, "all partitions are healthy")
-        }
-    };
-    let building = observed.indexes.iter().find(|status| is_building(status)).map(|status| {
-        let name = status.index.as_ref().map(|index| index.name.as_str()).unwrap_or_default();
-        (Reason::Altering, format!("index {name} is being built"))
-    });
-    let progressing = match (&stuck, current.or(building)) {
-        (Some((reason, message)), _) => finding(Progressing, ConditionStatus::False, *reason, message),
-        (None, Some((reason, message))) => finding(Progressing, ConditionStatus::True, reason, &message),
-        (None, None) => {
-            finding(Progressing, ConditionStatus::False, Reason::Idle, "no operation is in progress")
-        }
-    };
+    let progress =
+        unapplied.map_or(Progress::Done, |(reason, message)| reconciler::progress(reason, message));
     let lost = stuck.filter(|(reason, _)| matches!(reason, Reason::TableMissing | Reason::RestoreFailed));
     let degraded = match (&observed.cluster, &lost.or(broken).or_else(|| exceeded_quota(observed))) {
         (Cluster::Reachable, Some((reason, message))) => {
@@ -204,7 +193,7 @@ fn findings(
             finding(Degraded, ConditionStatus::Unknown, Reason::ClusterNotFound, "there is no cluster")
         }
     };
-    vec![ready, progressing, degraded]
+    progress.conditions(health).into_iter().chain([degraded]).collect()
 }
 
 fn exceeded_quota(observed: &ObservedTable) -> Option<(Reason, String)> {
@@ -221,18 +210,20 @@ pub fn is_building(status: &IndexStatus) -> bool {
     status.state() == State::Building
 }
 
+fn name_of(status: &IndexStatus) -> &str {
+    status.index.as_ref().map_or("", |index| &index.name)
+}
+
 fn shown_index(status: &IndexStatus) -> ShownIndex {
     ShownIndex {
-        name: status.index.as_ref().map(|index| index.name.clone()).unwrap_or_default(),
+        name: name_of(status).to_owned(),
         state: match status.state() {
             State::Building => IndexState::Building,
             State::Ready => IndexState::Ready,
             State::Failed => IndexState::Failed,
         },
         percent: i32::try_from(status.percent).unwrap_or(100),
-        // The reason names keys, and who can read a KVTable may have no right to them.
-        failure: (!status.failure.is_empty())
-            .then(|| "an item cannot be indexed: `trilith table describe` names its key".to_owned()),
+        failure: (!status.failure.is_empty()).then(|| INDEX_FAILURE.to_owned()),
     }
 }
 

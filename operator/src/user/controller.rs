@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
+use crds::conditions::{Finding, Progress, Reason, merge_conditions};
 use crds::user::{Authentication, Grant, Right};
 use crds::{KVCluster, KVUser, KVUserStatus};
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{LocalObjectReference, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -18,10 +18,10 @@ use super::password::Password;
 use super::secret::{self, secret};
 use super::{copy, rotation, token_issuer};
 use crate::cluster::last_valid;
-use crate::cluster::validate::{is_being_restored, rotation_grace_period, security};
+use crate::cluster::validate::{is_being_restored, rotation_grace_period};
 use crate::context::{Context, Data};
 use crate::dataplane::{Member, NamespacedName, stable_message};
-use crate::reconciler::{NextReconcile, Pass, RESYNC_INTERVAL, ReconciledResource};
+use crate::reconciler::{self, NextReconcile, Pass, RESYNC_INTERVAL, ReconciledResource};
 use crate::runtime::objects;
 
 /// The delay while the cluster is not ready for the user.
@@ -145,7 +145,7 @@ async fn put_user(
         result => Ok(result.map_err(data_plane)?),
     };
     if let Some(stored) = current {
-        status.secret = Some(user.secret_name());
+        status.binding = Some(LocalObjectReference { name: user.secret_name() });
         status.previous_password_expires_at = stored.previous_expires_at.map(Time);
     }
     // The previous password expires in any case, so no other error may keep the next one from the copy.
@@ -199,7 +199,7 @@ async fn put_secret(
     let Pass { context, cluster: key, .. } = pass;
     let authorities =
         context.certificates.lock().get(key).and_then(|secrets| secrets.client_authorities.clone());
-    if security(cluster).is_some() && authorities.is_none() {
+    if authorities.is_none() {
         return Err(obstacle(Reason::ClusterNotReady, "the cluster has no certificates yet"));
     }
     let rejected = |error: objects::ObjectError| match error {
@@ -280,7 +280,8 @@ fn obstacle(reason: Reason, message: impl Into<String>) -> Obstacle {
 }
 
 fn data_plane(error: trilith_client::Error) -> Obstacle {
-    obstacle(Reason::Rejected, stable_message(&error))
+    let reason = if error.is_unreachable() { Reason::ClusterNotReady } else { Reason::Rejected };
+    obstacle(reason, stable_message(&error))
 }
 
 fn identities(declared: &Authentication, namespace: &str) -> Vec<v1::Credential> {
@@ -311,15 +312,15 @@ fn grant(declared: &Grant) -> v1::Grant {
 
 fn status(before: KVUserStatus, user: &KVUser, result: Result<(), Obstacle>, now: Timestamp) -> KVUserStatus {
     let generation = user.metadata.generation.unwrap_or_default();
-    let status = ConditionStatus::from(result.is_ok());
-    let (reason, message) = match result {
-        Ok(()) => (Reason::AsDeclared, "the cluster accepts the user".to_owned()),
-        Err(obstacle) => (obstacle.reason, obstacle.message),
-    };
-    let ready = Finding { type_: ConditionType::Ready, status, reason, message };
+    let progress = result.map_or_else(
+        |Obstacle { reason, message }| reconciler::progress(reason, message),
+        |()| Progress::Done,
+    );
+    let conditions =
+        progress.conditions(Finding::ready(true, Reason::AsDeclared, "the cluster accepts the user"));
     KVUserStatus {
         observed_generation: Some(generation),
-        conditions: merge_conditions(&before.conditions, &[ready], generation, now),
+        conditions: merge_conditions(&before.conditions, &conditions, generation, now),
         ..before
     }
 }

@@ -41,7 +41,7 @@ pub fn record(
         }
         Some(_) => now,
         // Clients still use the password of a deleted Secret.
-        None => user.status.as_ref()?.secret.is_some().then_some(now)?,
+        None => user.status.as_ref()?.binding.is_some().then_some(now)?,
     };
     let expires_at = rotated_at.checked_add(grace_period).unwrap_or(Timestamp::MAX);
     if expires_at <= now {

@@ -1,4 +1,7 @@
 //! The Secret of a user: everything that a client needs to connect. Pure.
+//!
+//! Its type and the keys `type`, `provider`, `host`, `port`, `uri`, `username` and `password` follow the Service
+//! Binding specification.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +16,13 @@ use crate::cluster::certificates::AUTHORITIES;
 use crate::cluster::objects::inheritance::inherit;
 use crate::cluster::objects::{labels, names, ports};
 
+/// The type and the provider of the binding.
+const SERVICE: &str = "trilith";
+const TYPE: &str = "type";
+const PROVIDER: &str = "provider";
+const HOST: &str = "host";
+/// The port for gRPC.
+const PORT: &str = "port";
 /// The key of the password.
 const PASSWORD: &str = "password";
 const USERNAME: &str = "username";
@@ -24,7 +34,11 @@ const REDIS_URI: &str = "redis-uri";
 const PLAINTEXT_URI: &str = "plaintext-uri";
 const PLAINTEXT_REDIS_URI: &str = "plaintext-redis-uri";
 /// All keys that the Secret can have.
-pub const KEYS: [&str; 9] = [
+pub const KEYS: [&str; 13] = [
+    TYPE,
+    PROVIDER,
+    HOST,
+    PORT,
     USERNAME,
     PASSWORD,
     ENDPOINT,
@@ -44,8 +58,7 @@ pub fn password(secret: &Secret) -> Option<String> {
     (!password.is_empty()).then(|| password.to_owned())
 }
 
-/// The Secret of a user. Without CAs, the nodes of the cluster have no certificates. Without a password,
-/// the user authenticates by other means.
+/// The Secret of a user. Without a password, the user authenticates by other means.
 pub fn secret(
     user: &KVUser,
     cluster: &KVCluster,
@@ -64,7 +77,15 @@ pub fn secret(
     let endpoint = format!("{host}:{}", ports::GRPC.number);
     let nodes = names::nodes_service(&cluster.name_any());
     let target = format!("dns:///{nodes}.{namespace}.svc:{}", ports::GRPC.number);
-    let mut texts = vec![(USERNAME, name.clone()), (ENDPOINT, endpoint), (GRPC_TARGET, target)];
+    let mut texts = vec![
+        (TYPE, SERVICE.to_owned()),
+        (PROVIDER, SERVICE.to_owned()),
+        (HOST, host.clone()),
+        (PORT, ports::GRPC.number.to_string()),
+        (USERNAME, name.clone()),
+        (ENDPOINT, endpoint),
+        (GRPC_TARGET, target),
+    ];
     texts.extend(password.map(|password| (PASSWORD, password.to_owned())));
     let mut add_uris = |http_key, redis_key, uses_tls| {
         texts.push((http_key, uri("http", ports::HTTP, uses_tls)));
@@ -72,9 +93,9 @@ pub fn secret(
             texts.push((redis_key, uri("redis", ports::REDIS, uses_tls)));
         }
     };
-    add_uris(URI, REDIS_URI, authorities.is_some());
+    add_uris(URI, REDIS_URI, true);
     // These are further keys, so that the other applications of the cluster keep TLS.
-    if cluster.spec.security.as_ref().is_some_and(|security| security.plaintext_clients.is_enabled()) {
+    if cluster.spec.security.plaintext_clients.is_enabled() {
         add_uris(PLAINTEXT_URI, PLAINTEXT_REDIS_URI, false);
     }
     let texts = texts.into_iter().map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));
@@ -95,7 +116,7 @@ pub fn secret(
                 ..ObjectMeta::default()
             },
         ),
-        type_: Some("Opaque".to_owned()),
+        type_: Some(format!("servicebinding.io/{SERVICE}")),
         data: Some(data),
         ..Secret::default()
     }

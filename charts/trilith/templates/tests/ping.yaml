@@ -3,7 +3,7 @@
 {{- if and (not $endpoint) .Values.cluster.create }}
 {{- $endpoint = printf "%s.%s.svc:7400" .Values.cluster.name .Release.Namespace }}
 {{- $user = printf "%s-ping" .Values.cluster.name }}
-apiVersion: kv.trilith.dev/v1alpha1
+apiVersion: kv.trilith.dev/v1beta1
 kind: KVUser
 metadata:
   name: {{ $user }}

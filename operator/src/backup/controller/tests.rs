@@ -19,7 +19,7 @@ use crate::runtime::caches::Caches;
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(1));
 
 fn path(name: &str) -> String {
-    format!("/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvbackups/{name}")
+    format!("/apis/kv.trilith.dev/v1beta1/namespaces/shop/kvbackups/{name}")
 }
 
 /// A backup with the status that the API server has stored.

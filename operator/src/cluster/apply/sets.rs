@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crds::annotations::FENCED;
+use crds::conditions::Reason;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use serde_json::json;
@@ -15,12 +16,13 @@ use crate::cluster::stateful_sets::{self, PoolSource, TemplateNote};
 use crate::runtime::objects;
 
 impl Executor<'_> {
-    /// Applies the `StatefulSets` as planned, if no step has done so. An error is the message of the API server.
-    pub async fn apply_stateful_sets(&self) -> Result<(), String> {
+    /// Applies the `StatefulSets` as planned, if no step has done so.
+    pub async fn apply_stateful_sets(&self) -> Result<(), (Reason, String)> {
         for pool in self.plan.templates.keys() {
             match self.change_pool(pool, &TemplateNote::Unchanged).await {
                 Ok(()) | Err((BlockCause::Conflict, _)) => {}
-                Err((_, why)) => return Err(why),
+                Err((BlockCause::Unreachable, why)) => return Err((Reason::Unreachable, why)),
+                Err((_, why)) => return Err((Reason::ObjectRejected, why)),
             }
         }
         Ok(())

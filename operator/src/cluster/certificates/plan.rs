@@ -17,7 +17,7 @@ use super::{
     for_nodes, owner, peer_tls, rollover,
 };
 use crate::cluster::objects::inheritance;
-use crate::cluster::validate::{rotation_grace_period, security};
+use crate::cluster::validate::rotation_grace_period;
 use crate::context::{CertificateSecrets, Data};
 use crate::dataplane::{ClusterView, verify_peer};
 use crate::runtime::objects::{DECLARED_HASH, secret_hash};
@@ -82,10 +82,10 @@ impl Plan {
 
 pub fn plan(inputs: &Inputs<'_>) -> Plan {
     let mut plan = Plan::default();
-    let Some(security) = security(inputs.cluster) else { return plan };
-    let generated = Purpose::ALL.into_iter().filter(|purpose| purpose.declared(&security).is_none());
+    let security = &inputs.cluster.spec.security;
+    let generated = Purpose::ALL.into_iter().filter(|purpose| purpose.declared(security).is_none());
     plan.steps.extend(generated.filter_map(|purpose| authority_step(inputs, purpose)));
-    let [clients, peers] = Purpose::ALL.map(|purpose| usable_source(inputs, purpose, &security));
+    let [clients, peers] = Purpose::ALL.map(|purpose| usable_source(inputs, purpose, security));
     let secrets = inputs.secrets;
     let read = [&secrets.peers, &secrets.peers_source, &secrets.clients, &secrets.clients_source];
     let unreadable = read.into_iter().find_map(|secret| secret.as_ref().err());
@@ -240,7 +240,6 @@ pub fn checksum(data: &Data) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use crds::annotations::SECURITY;
     use crds::cluster::Certificates;
 
     use super::*;
@@ -255,7 +254,6 @@ mod tests {
     fn cluster() -> KVCluster {
         let mut cluster = KVCluster::new("kv", serde_json::from_str(r#"{"pools": []}"#).unwrap());
         cluster.metadata.namespace = Some("shop".to_owned());
-        cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
         cluster
     }
 

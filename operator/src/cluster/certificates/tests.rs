@@ -34,7 +34,7 @@ impl Setup {
         let server = ApiServer::default();
         let spec = json!({ "cluster": "kv", "secret": { "copyTo": "team" } });
         let user = KVUser::new("ann", serde_json::from_value(spec).unwrap());
-        server.seed("/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvusers/ann", &user);
+        server.seed("/apis/kv.trilith.dev/v1beta1/namespaces/shop/kvusers/ann", &user);
         server.seed(USER_SECRET, &json!({ "metadata": { "labels": labels::of_cluster("kv") } }));
         server.seed(COPY, &json!({ "metadata": { "annotations": { COPY_OF: "shop/ann" } } }));
         let setup = Self { server, cluster, pods: Vec::new(), now: Timestamp::now() };
@@ -64,7 +64,7 @@ impl Setup {
     }
 
     fn declare(&mut self, clients: Option<&str>) {
-        self.cluster.spec.security.as_mut().unwrap().certificates.clients = clients.map(str::to_owned);
+        self.cluster.spec.security.certificates.clients = clients.map(str::to_owned);
     }
 
     /// Starts the only node, which serves this certificate once.

@@ -4,12 +4,13 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crds::annotations::{FENCED, FINALIZER, NODE_ID, POOL, SCALED, SECURITY};
-use crds::cluster::{Certificates, Pool};
-use crds::{KVClusterSpec, Switch};
+use crds::KVClusterSpec;
+use crds::annotations::{FENCED, FINALIZER, NODE_ID, POOL};
+use crds::cluster::{Pool, SecurityMode};
 use insta::assert_snapshot;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{LocalObjectReference, PersistentVolumeClaim, Pod, Secret};
+use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use proto::v1;
 use serde_json::json;
@@ -38,17 +39,15 @@ const SECRETS: &str = "/api/v1/namespaces/shop/secrets";
 const SET: &str = "/apis/apps/v1/namespaces/shop/statefulsets/kv-a-0";
 const SETS: &str = "/apis/apps/v1/namespaces/shop/statefulsets";
 const CLAIMS: &str = "/api/v1/namespaces/shop/persistentvolumeclaims";
-const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvclusters/kv";
+const PATH: &str = "/apis/kv.trilith.dev/v1beta1/namespaces/shop/kvclusters/kv";
 
 fn resource(replicas: i32) -> KVCluster {
     let mut resource = KVCluster::new("kv", KVClusterSpec::of_pools(vec![Pool::new("a", replicas)]));
     resource.metadata.namespace = Some("shop".to_owned());
     resource.metadata.uid = Some(UID.to_owned());
     resource.metadata.generation = Some(1);
-    // As a cluster that is older than users.
-    resource.annotations_mut().insert(SECURITY.to_owned(), "Open".to_owned());
-    resource.spec.replicas = Some(replicas);
-    resource.annotations_mut().insert(SCALED.to_owned(), format!("a={replicas}"));
+    // The fake nodes have no TLS.
+    resource.spec.security.mode = SecurityMode::Open;
     resource
 }
 
@@ -145,7 +144,7 @@ async fn a_new_cluster_gets_its_objects_then_claims_then_pods() {
 /// A new cluster, which requires security.
 fn secure() -> KVCluster {
     let mut new = resource(1);
-    new.metadata.annotations = None;
+    new.spec.security.mode = SecurityMode::Required;
     new
 }
 
@@ -215,7 +214,7 @@ async fn an_invalid_spec_only_changes_the_status() {
 }
 
 #[tokio::test]
-async fn an_idle_cluster_causes_no_api_requests_for_ten_minutes() {
+async fn an_idle_cluster_only_reads_its_certificates_every_ten_minutes() {
     let (server, _admin, pods, resource, start) = settled(3).await;
     let context = context(&server, pods, claims(&server));
     // The first reconcile after an operator start checks the ServiceMonitor.
@@ -233,7 +232,9 @@ async fn an_idle_cluster_causes_no_api_requests_for_ten_minutes() {
         reconciles += 1;
     }
     assert!(reconciles > 30);
-    assert_eq!(server.take_requests(), "");
+    let secrets = ["clients-ca", "peers-ca", "clients-tls", "peers-tls"];
+    let reads = secrets.map(|name| format!("GET {SECRETS}/kv-{name}\n")).concat();
+    assert_eq!(server.take_requests(), reads.repeat(2).trim_end());
 }
 
 #[tokio::test]
@@ -271,44 +272,34 @@ async fn a_problem_that_ended_between_two_reconciles_is_published() {
     }
 }
 
-/// Reconciles the stored resource, and returns its size in `spec.replicas`, the pool and the `StatefulSets`.
-async fn sizes_after_reconcile(server: &ApiServer) -> [Option<i64>; 3] {
-    let stored: KVCluster = serde_json::from_value(server.object(PATH).unwrap()).unwrap();
-    let context = context(server, Vec::new(), server.of_kind("persistentvolumeclaims"));
-    reconcile_at(&stored, &context, Timestamp::now()).await.unwrap();
-    let spec = &server.object(PATH).unwrap()["spec"];
-    let sets = server.of_kind::<StatefulSet>("statefulsets").len();
-    [spec["replicas"].as_i64(), spec["pools"][0]["replicas"].as_i64(), i64::try_from(sets).ok()]
-}
-
 #[tokio::test]
-async fn the_scale_subresource_and_the_pool_follow_each_other() {
+async fn the_scale_subresource_sizes_the_pools_without_replicas() {
     let server = ApiServer::default();
-    let mut new = resource(2);
-    new.spec.replicas = None;
-    new.annotations_mut().remove(SCALED);
-    server.seed(PATH, &new);
-    assert_eq!(sizes_after_reconcile(&server).await, [Some(2); 3]);
+    let mut scaled = resource(1);
+    scaled.spec.pools.extend(["b", "c"].map(|name| Pool { replicas: None, ..Pool::new(name, 0) }));
+    scaled.spec.replicas = 4;
+    reconcile_at(&scaled, &context(&server, Vec::new(), Vec::new()), Timestamp::now()).await.unwrap();
+    let sets: Vec<String> =
+        server.of_kind::<StatefulSet>("statefulsets").iter().map(ResourceExt::name_any).collect();
+    assert_eq!(sets, ["kv-a-0", "kv-b-0", "kv-b-1", "kv-c-0", "kv-c-1"]);
     let selector = server.object(PATH).unwrap()["status"]["selector"].to_string();
-    assert!(selector.contains("instance=kv,") && selector.contains("pool=a"), "{selector}");
-
-    server.change(PATH, &json!({ "spec": { "replicas": 4 } }));
-    assert_eq!(sizes_after_reconcile(&server).await, [Some(4); 3]);
-    server.change(PATH, &json!({ "spec": { "pools": [{ "name": "a", "replicas": 5 }] } }));
-    assert_eq!(sizes_after_reconcile(&server).await, [Some(5); 3]);
-    server.change(PATH, &json!({ "spec": { "pools": [{ "name": "a" }], "replicas": 6 } }));
-    assert_eq!(sizes_after_reconcile(&server).await, [Some(6), None, Some(6)]);
+    assert!(selector.contains("instance=kv,") && selector.contains("pool in (b,c)"), "{selector}");
+    assert!(!server.take_requests().contains(&format!("PATCH {PATH}\n")), "the spec belongs to the user");
 }
 
 #[tokio::test]
-async fn a_newer_size_is_not_overwritten_from_the_cache() {
-    let server = ApiServer::default();
-    let context = context(&server, Vec::new(), Vec::new());
-    server.change(PATH, &json!({ "spec": { "pools": [{ "name": "a", "replicas": 2 }] } }));
-    let cached: KVCluster = serde_json::from_value(server.object(PATH).unwrap()).unwrap();
-    server.change(PATH, &json!({ "spec": { "replicas": 7 } }));
-    reconcile_at(&cached, &context, Timestamp::now()).await.unwrap();
-    assert_eq!(server.object(PATH).unwrap()["spec"]["replicas"], 7);
+async fn a_revert_of_the_image_returns_to_the_earlier_one_unless_the_cluster_version_was_raised() {
+    for (cluster_version, expected) in [(0, "trilith-node:1"), (2, "trilith-node:2")] {
+        let (server, _admin, _, mut resource, now) = settled(3).await;
+        let mut found = observe::objects(&caches(&server), &resource, now.as_second());
+        // All nodes have been updated.
+        found.sets.clear();
+        let status = resource.status.as_mut().unwrap();
+        status.image = Some("trilith-node:2".to_owned());
+        status.cluster_version = Some(cluster_version);
+        resource.metadata.generation = Some(3);
+        assert_eq!(recorded_image(&resource, &found).as_deref(), Some(expected));
+    }
 }
 
 /// Declares another image.
@@ -491,7 +482,6 @@ async fn a_cluster_that_retains_its_data_stays_until_it_no_longer_owns_the_autho
         cluster.spec.claim_retention.when_deleted = crds::cluster::Retention::Delete;
         reconcile_at(&cluster, &context, Timestamp::now()).await.unwrap();
         let mut cluster = deleted(cluster);
-        cluster.annotations_mut().insert(crds::annotations::SECURITY.to_owned(), "Required".to_owned());
         cluster.spec.claim_retention.when_deleted = crds::cluster::Retention::Retain;
         if is_rejected {
             server.reject(&format!("PATCH {SECRETS}"), "denied");

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crds::cluster::{Certificates, EncryptionKey, PodTemplate, Security};
+use crds::cluster::{EncryptionKey, PodTemplate};
 use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements, SecurityContext, VolumeMount};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -25,7 +25,7 @@ struct Inputs<'a> {
     listeners: Vec<&'static str>,
     /// The mode and the certificates of the nodes are no inputs, because nodes change them at runtime.
     #[serde(skip_serializing_if = "Option::is_none")]
-    certificates: Option<Certificates>,
+    user_certificates: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encryption_key: Option<&'a EncryptionKey>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,14 +48,12 @@ struct Inputs<'a> {
 /// The hash of the declared inputs of a pool's nodes.
 pub fn hash(cluster: &ValidCluster, pool: &ValidPool) -> String {
     let spec = &pool.spec;
-    let certificates =
-        |security: &Security| Certificates { clients: None, peers: None, ..security.certificates.clone() };
     hash_of(&Inputs {
         image: &cluster.image,
         config: &cluster.config,
         listeners: ports::optional(&cluster.listeners).map(|port| port.name).collect(),
-        certificates: cluster.security.as_ref().map(certificates),
-        encryption_key: cluster.security.as_ref().and_then(|security| security.encryption_key.as_ref()),
+        user_certificates: cluster.security.certificates.users.as_deref(),
+        encryption_key: cluster.security.encryption_key.as_ref(),
         backup_credentials: cluster.backup_credentials.as_deref(),
         service_account: cluster.service_account.name.as_deref(),
         zone: spec.zone.as_deref(),

@@ -51,6 +51,11 @@ pub fn pods_of_pool(cluster: &str, pool: &str) -> Labels {
     all
 }
 
+/// The label selector for the pods of several pools, as in a list request.
+pub fn query_of_pools(cluster: &str, pools: &[String]) -> String {
+    format!("{},{POOL} in ({})", query(&pods(cluster)), pools.join(","))
+}
+
 /// The selector for the headless Service.
 pub fn nodes_service(cluster: &str) -> Labels {
     labels([("app.kubernetes.io/name", "trilith"), (INSTANCE, cluster), (COMPONENT, NODES)])

@@ -68,6 +68,11 @@ pub fn authority(cluster: &str, purpose: Purpose) -> String {
     format!("{cluster}-{purpose}-ca")
 }
 
+/// The `ConfigMap` with the notes of the operator.
+pub fn notes(cluster: &str) -> String {
+    format!("{cluster}-notes")
+}
+
 /// The `ServiceAccount` that the operator creates if the spec names none.
 pub fn service_account(cluster: &str) -> String {
     cluster.to_owned()

@@ -108,9 +108,8 @@ fn pod(cluster: &ValidCluster, pool: &ValidPool, has_zones: bool) -> PodSpec {
         containers: [container(cluster, pool)].into_iter().chain(further).collect(),
         init_containers: declared.init_containers.map(|all| all.into_iter().map(further_container).collect()),
         volumes: Some(
-            [config]
+            [config, certificates(cluster)]
                 .into_iter()
-                .chain(certificates(cluster))
                 .chain(backup_credentials(cluster))
                 .chain(declared.volumes.into_iter().flatten())
                 .collect(),
@@ -121,8 +120,8 @@ fn pod(cluster: &ValidCluster, pool: &ValidPool, has_zones: bool) -> PodSpec {
 
 /// The certificates of the nodes, and the encryption key. A node without certificates starts too, and
 /// loads them once they exist. The keys of the CAs stay outside.
-fn certificates(cluster: &ValidCluster) -> Option<Volume> {
-    let security = cluster.security.as_ref()?;
+fn certificates(cluster: &ValidCluster) -> Volume {
+    let security = &cluster.security;
     let file = |key: &str, path: String| KeyToPath { key: key.to_owned(), path, ..KeyToPath::default() };
     let source = |name: String, items: Vec<KeyToPath>, is_optional: bool| {
         let secret = SecretProjection { name, items: Some(items), optional: is_optional.then_some(true) };
@@ -141,11 +140,11 @@ fn certificates(cluster: &ValidCluster) -> Option<Volume> {
         source(declared.name.clone(), vec![file(&declared.key, ENCRYPTION_KEY.to_owned())], false)
     });
     let sources = Some(own.into_iter().chain(users).chain(encryption_key).collect());
-    Some(Volume {
+    Volume {
         name: CERTIFICATES.to_owned(),
         projected: Some(ProjectedVolumeSource { default_mode: Some(0o440), sources }),
         ..Volume::default()
-    })
+    }
 }
 
 /// The credentials of backup stores. The pod waits until the Secret exists: without its key, backups would
@@ -216,16 +215,13 @@ fn container(cluster: &ValidCluster, pool: &ValidPool) -> Container {
     let own = [
         mount(names::DATA, DATA_FOLDER),
         VolumeMount { read_only: Some(true), ..mount(CONFIG, config_map::FOLDER) },
+        VolumeMount { read_only: Some(true), ..mount(CERTIFICATES, CERTIFICATES_FOLDER) },
     ];
-    let certificates = cluster
-        .security
-        .as_ref()
-        .map(|_| VolumeMount { read_only: Some(true), ..mount(CERTIFICATES, CERTIFICATES_FOLDER) });
     let backup_credentials = cluster.backup_credentials.as_ref().map(|_| VolumeMount {
         read_only: Some(true),
         ..mount(BACKUP_CREDENTIALS, BACKUP_CREDENTIALS_FOLDER)
     });
-    let own = own.into_iter().chain(certificates).chain(backup_credentials);
+    let own = own.into_iter().chain(backup_credentials);
     let security_context = container_security_context(pool.spec.security_context.clone());
     Container {
         name: CONTAINER.to_owned(),
@@ -300,13 +296,10 @@ fn environment(cluster: &ValidCluster, pool: &ValidPool) -> Vec<EnvVar> {
         advertised("TRILITH_ADVERTISE_GRPC", GRPC),
         advertised("TRILITH_ADVERTISE_PEER", PEER),
         advertised("TRILITH_ADVERTISE_HTTP", HTTP),
+        text("TRILITH_CERTIFICATES", CERTIFICATES_FOLDER.to_owned()),
     ]);
-    if let Some(security) = &cluster.security {
-        variables.push(text("TRILITH_CERTIFICATES", CERTIFICATES_FOLDER.to_owned()));
-        if security.encryption_key.is_some() {
-            let file = format!("{CERTIFICATES_FOLDER}/{ENCRYPTION_KEY}");
-            variables.push(text("TRILITH_ENCRYPTION_KEY", file));
-        }
+    if cluster.security.encryption_key.is_some() {
+        variables.push(text("TRILITH_ENCRYPTION_KEY", format!("{CERTIFICATES_FOLDER}/{ENCRYPTION_KEY}")));
     }
     if cluster.backup_credentials.is_some() {
         variables.push(text("TRILITH_BACKUP_CREDENTIALS", BACKUP_CREDENTIALS_FOLDER.to_owned()));

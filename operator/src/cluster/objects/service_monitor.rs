@@ -56,10 +56,9 @@ pub fn service_monitor(cluster: &ValidCluster) -> Option<DynamicObject> {
     Some(object)
 }
 
-/// The user that collects metrics. It has no rights on data. None: the nodes have no certificates, or
-/// there is no `ServiceMonitor`.
+/// The user that collects metrics. It has no rights on data. None: there is no `ServiceMonitor`.
 pub fn metrics_user(cluster: &ValidCluster) -> Option<KVUser> {
-    cluster.security.as_ref().and(cluster.service_monitor.as_ref())?;
+    cluster.service_monitor.as_ref()?;
     let name = format!("{}-metrics", cluster.name);
     let spec = KVUserSpec {
         cluster: cluster.name.clone(),

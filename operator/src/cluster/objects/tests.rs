@@ -11,7 +11,7 @@ use super::*;
 
 fn cluster_of(spec: Value) -> ValidCluster {
     let cluster = serde_json::from_value(json!({
-        "apiVersion": "kv.trilith.dev/v1alpha1",
+        "apiVersion": "kv.trilith.dev/v1beta1",
         "kind": "KVCluster",
         "metadata": {
             "name": "orders",
@@ -242,7 +242,10 @@ fn the_operator_uses_only_reserved_names() {
     let pod = pod::template(&cluster, pool(&cluster), true).spec.unwrap();
     assert_eq!(pod.containers.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(), ["node"]);
     let volumes = pod.volumes.unwrap();
-    assert_eq!(volumes.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(), ["config"]);
+    assert_eq!(
+        volumes.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(),
+        ["config", "trilith-certificates"]
+    );
     assert_eq!(names::DATA, "data");
 }
 
@@ -281,15 +284,14 @@ fn fields_that_need_no_restart_do_not_change_the_hash() {
         json!({ "pools": [{ "name": "main" }], "monitoring": { "serviceMonitor": "Enabled" } }),
         json!({ "pools": [{ "name": "main" }], "imagePullPolicy": "Never" }),
         json!({ "pools": [{ "name": "main" }], "imagePullSecrets": [{ "name": "registry" }] }),
-        json!({ "pools": [{ "name": "main" }], "engine": { "compression": "Lz4", "bloomBits": 10 } }),
     ] {
         assert_eq!(of(same.clone()), before, "{same}");
     }
     for other in [
         json!({ "pools": [{ "name": "main" }], "version": "0.2.0" }),
         json!({ "pools": [{ "name": "main" }], "config": { "worker_threads": 2 } }),
-        json!({ "pools": [{ "name": "main" }], "engine": { "memory": "256Mi" } }),
-        json!({ "pools": [{ "name": "main" }], "engine": { "compression": "Zstd" } }),
+        json!({ "pools": [{ "name": "main" }], "config": { "memory": "256Mi" } }),
+        json!({ "pools": [{ "name": "main" }], "config": { "compression": "zstd" } }),
         json!({ "pools": [{ "name": "main" }], "listeners": { "redis": "Enabled" } }),
         json!({ "pools": [{ "name": "main", "resources": { "requests": { "cpu": "2" } } }] }),
         json!({ "pools": [{ "name": "main", "env": [{ "name": "A", "value": "1" }] }] }),

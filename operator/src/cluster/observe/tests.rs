@@ -90,7 +90,7 @@ fn the_status_keeps_what_is_needed_while_no_node_responds() {
             { "name": "kv-a-2-0", "state": "Joining" },
         ],
     });
-    let found = recorded(serde_json::from_value(status).unwrap());
+    let found = recorded(serde_json::from_value(status).unwrap(), &Notes::default());
     assert_eq!((found.cluster_version, found.unavailable_since), (Some(2), Some(60)));
     assert_eq!(found.members.into_values().collect::<Vec<_>>(), ["kv-a-0-0"]);
 }

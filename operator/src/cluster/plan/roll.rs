@@ -11,6 +11,7 @@
 //! nodes: Kubernetes shows that they do not work, and no node can respond if all of them crash.
 
 use crds::cluster::RebalanceMode;
+use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{Identity, ObservedCluster, Pod, PoolTemplate, RestartRequests};
@@ -106,13 +107,20 @@ pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
     }
 }
 
-/// The restarts that wait for a maintenance window, and when it opens.
-pub(super) fn postponed(intent: &Intent, observed: &ObservedCluster) -> Option<String> {
-    let next = intent.update.windows.next_opening(observed.now)?;
+/// The restarts that wait for a maintenance window, or for the end of a pause.
+pub(super) fn postponed(intent: &Intent, observed: &ObservedCluster) -> Option<Problem> {
     let count = due_pods(intent, observed).filter(|pod| pod.ready).count();
-    let waits = count > 0 && !intent.update.paused && rolled_back_problem(intent, observed).is_none();
+    if count == 0 || rolled_back_problem(intent, observed).is_some() {
+        return None;
+    }
     let are = if count == 1 { "node is" } else { "nodes are" };
-    waits.then(|| format!("{count} {are} restarted in the next maintenance window, from {next} on"))
+    if intent.update.paused {
+        let message = format!("{count} {are} not updated, because updates.rollout is Paused");
+        return Some(Problem { reason: Reason::Paused, message });
+    }
+    let next = intent.update.windows.next_opening(observed.now)?;
+    let message = format!("{count} {are} restarted in the next maintenance window, from {next} on");
+    Some(Problem { reason: Reason::OutsideMaintenanceWindow, message })
 }
 
 /// The pods that have to restart, for a changed spec or on request.

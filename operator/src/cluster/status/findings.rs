@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crds::cluster::{RebalanceMode, SecurityMode};
-use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
+use crds::conditions::{ConditionStatus, ConditionType, Finding, Progress, Reason};
 use placement::NodeState;
 use proto::v1::Problem;
 use proto::v1::problem::{Kind, Severity};
@@ -11,9 +11,10 @@ use proto::v1::problem::{Kind, Severity};
 use self::backups::{backed_up, is_about_backups, restored};
 use super::Facts;
 use super::fault_tolerance::fault_tolerant;
-use crate::cluster::apply::{BlockCause, Outcome};
+use super::progress::{blocked_step, progress};
+use crate::cluster::apply::Outcome;
 use crate::cluster::observed::{Pod, SCHEDULING_SECONDS};
-use crate::cluster::plan::{Operation, Plan, Problem as PlanProblem, Step, current_mode, security_obstacle};
+use crate::cluster::plan::{Plan, Problem as PlanProblem, current_mode, security_obstacle};
 use crate::cluster::validate::{InvalidSpec, PLAINTEXT_CLIENTS};
 use crate::dataplane::{ClusterView, NodeView};
 
@@ -33,53 +34,31 @@ pub struct Report {
 
 /// The report about a cluster.
 pub fn findings(facts: Facts<'_>) -> Report {
-    let mut all = vec![available(facts), degraded(facts), progressing(facts), balanced(facts)];
-    all.extend(restored(facts));
-    all.extend(backed_up(facts));
-    let ready = ready(facts, &all);
-    let summary = summary(facts, &all, &ready);
-    let mut findings = all;
-    findings.push(ready);
-    findings.push(fault_tolerant(facts));
+    let mut findings = vec![available(facts), degraded(facts), balanced(facts), fault_tolerant(facts)];
+    findings.extend(restored(facts));
+    findings.extend(backed_up(facts));
     findings.extend(secure(facts));
+    let progress = progress(facts, &findings);
+    let health = health(facts, &findings, &progress);
+    let summary = summary(facts, &findings, &progress, &health);
+    findings.extend(progress.conditions(health));
     Report { findings, summary }
 }
 
 /// The report about a cluster that is being deleted, while its data is deleted first.
 pub fn deletion_report(plan: &Plan, outcome: &Outcome, paused: bool) -> Report {
-    let (holds, reason, message) = if paused {
+    let progress = if paused {
         let message = "the cluster is being deleted, but the annotation kv.trilith.dev/paused keeps its data";
-        (ConditionStatus::False, Reason::Paused, message.to_owned())
+        Progress::Suspended(Reason::Paused, message.to_owned())
     } else {
         let step = plan.steps.first().map(ToString::to_string);
         let waits = || "waiting for the deletion of pods and claims".to_owned();
         blocked_step(outcome)
-            .unwrap_or_else(|| (ConditionStatus::True, Reason::Deleting, step.unwrap_or_else(waits)))
+            .unwrap_or_else(|| Progress::Reconciling(Reason::Deleting, step.unwrap_or_else(waits)))
     };
-    let findings = vec![
-        finding(
-            ConditionType::Ready,
-            ConditionStatus::False,
-            Reason::Deleting,
-            "the cluster is being deleted",
-        ),
-        finding(ConditionType::Progressing, holds, reason, message.clone()),
-    ];
-    Report { findings, summary: format!("{reason}: {}", truncate(&message)) }
-}
-
-/// The status, reason and message for a blocked step. None if no step was blocked, or only because
-/// of outdated state.
-fn blocked_step(outcome: &Outcome) -> Option<(ConditionStatus, Reason, String)> {
-    let held = outcome.blocked.as_ref()?;
-    let (holds, reason) = match held.by {
-        BlockCause::ApiServer => (ConditionStatus::False, Reason::ObjectRejected),
-        BlockCause::DataPlane => (ConditionStatus::False, Reason::Rejected),
-        BlockCause::Unreachable => (ConditionStatus::False, Reason::Unreachable),
-        BlockCause::SafetyCheck => (ConditionStatus::True, Reason::Blocked),
-        BlockCause::Conflict => return None,
-    };
-    Some((holds, reason, format!("blocked: {}: {}", held.step, held.why)))
+    let findings =
+        progress.conditions(Finding::ready(false, Reason::Deleting, "the cluster is being deleted"));
+    Report { findings: findings.into(), summary: progress.cause().map(summarize).unwrap_or_default() }
 }
 
 /// The report about a cluster that never had a valid spec. Its state is not evaluated, so the conditions
@@ -89,14 +68,15 @@ pub fn invalid_report(invalid: &InvalidSpec) -> Report {
     let unknown = |type_| {
         finding(type_, ConditionStatus::Unknown, Reason::Invalid, "not evaluated: the spec is invalid")
     };
-    let findings = vec![
-        unknown(ConditionType::Available),
-        unknown(ConditionType::Degraded),
-        finding(ConditionType::Progressing, ConditionStatus::False, Reason::Invalid, message.clone()),
-        unknown(ConditionType::Balanced),
-        unknown(ConditionType::FaultTolerant),
-        finding(ConditionType::Ready, ConditionStatus::False, Reason::Invalid, message),
+    let states = [
+        ConditionType::Available,
+        ConditionType::Degraded,
+        ConditionType::Balanced,
+        ConditionType::FaultTolerant,
     ];
+    let progress = Progress::Stalled(Reason::Invalid, message.clone());
+    let mut findings: Vec<Finding> = states.map(unknown).into();
+    findings.extend(progress.conditions(Finding::ready(false, Reason::Invalid, message)));
     Report { findings, summary: "the spec is invalid".to_owned() }
 }
 
@@ -195,7 +175,7 @@ fn cause(facts: Facts<'_>) -> Option<(Reason, String)> {
 }
 
 /// The first planning problem with one of these reasons.
-fn planned<'a>(facts: Facts<'a>, reasons: &[Reason]) -> Option<&'a PlanProblem> {
+pub(super) fn planned<'a>(facts: Facts<'a>, reasons: &[Reason]) -> Option<&'a PlanProblem> {
     facts.plan.problems.iter().find(|problem| reasons.contains(&problem.reason))
 }
 
@@ -277,94 +257,12 @@ fn ready_in(facts: Facts<'_>, pool: &str) -> u32 {
 }
 
 /// The first needed pod with a problem.
-fn failing(facts: Facts<'_>) -> Option<&Pod> {
+pub(super) fn failing(facts: Facts<'_>) -> Option<&Pod> {
     let observed = &facts.found.observed;
     observed.pods.iter().find(|pod| {
         let awaits_volume = pod.machine.is_none() && observed.now - pod.created < SCHEDULING_SECONDS;
         is_needed(facts, pod) && !pod.problem.is_empty() && !awaits_volume
     })
-}
-
-fn progressing(facts: Facts<'_>) -> Finding {
-    let say = |holds, reason, message: String| finding(ConditionType::Progressing, holds, reason, message);
-    if facts.intent.paused {
-        let message = "the operator is paused by the annotation kv.trilith.dev/paused: remove it to continue"
-            .to_owned();
-        return say(ConditionStatus::False, Reason::Paused, message);
-    }
-    if let Some((reason, why)) = facts.api_error {
-        return say(ConditionStatus::False, reason, why.to_owned());
-    }
-    if let Some((holds, reason, message)) = blocked_step(facts.outcome) {
-        return say(holds, reason, message);
-    }
-    // An operation that waits is usually waiting for the rejected pod.
-    let acts = facts.plan.operation.is_some() && facts.plan.waiting_for.is_none();
-    if let Some(problem) = planned(facts, &[Reason::ObjectRejected]).filter(|_| !acts) {
-        // The rejected template may only be in use because its correction was rolled back.
-        let causes = [problem].into_iter().chain(planned(facts, &[Reason::RolledBack]));
-        let messages: Vec<&str> = causes.map(|cause| cause.message.as_str()).collect();
-        return say(ConditionStatus::False, problem.reason, messages.join("; "));
-    }
-    // An update also waits for a lost node.
-    let awaits_pod = facts.plan.operation == Some(Operation::Roll) && facts.plan.waiting_for.is_some();
-    if let Some(problem) =
-        planned(facts, &[Reason::Blocked, Reason::PodFailing, Reason::NodesNotReady]).filter(|_| awaits_pod)
-    {
-        return say(ConditionStatus::False, problem.reason, problem.message.clone());
-    }
-    if let Some(operation) = facts.plan.operation {
-        let step = facts.plan.steps.last().map(ToString::to_string);
-        let message = facts.plan.waiting_for.clone().or(step).unwrap_or_else(|| operation.to_string());
-        return say(ConditionStatus::True, operation_reason(facts, operation), message);
-    }
-    if let Some(problem) = facts.plan.problems.first() {
-        return say(ConditionStatus::False, problem.reason, problem.message.clone());
-    }
-    if let Some(invalid) = facts.invalid {
-        return say(ConditionStatus::False, Reason::Invalid, invalid.to_string());
-    }
-    if let Some(restoring) = restored(facts).filter(|restored| restored.reason == Reason::Restoring) {
-        return say(ConditionStatus::True, restoring.reason, restoring.message);
-    }
-    if !facts.plan.steps.is_empty() {
-        let step = facts.plan.steps.iter().map(ToString::to_string).next().unwrap_or_default();
-        let grows = facts.plan.steps.iter().any(|step| matches!(step, Step::GrowClaim { .. }));
-        return say(
-            ConditionStatus::True,
-            if grows { Reason::GrowingVolumes } else { Reason::Altering },
-            step,
-        );
-    }
-    if let Some(message) = &facts.plan.postponed {
-        return say(ConditionStatus::False, Reason::OutsideMaintenanceWindow, message.clone());
-    }
-    if facts.intent.hibernate {
-        return say(
-            ConditionStatus::False,
-            Reason::Hibernated,
-            "all pods are stopped; the claims are kept".to_owned(),
-        );
-    }
-    say(ConditionStatus::False, Reason::Idle, "no operation is in progress".to_owned())
-}
-
-fn operation_reason(facts: Facts<'_>, operation: Operation) -> Reason {
-    match operation {
-        Operation::Fence => Reason::Fenced,
-        Operation::Create if view(&facts).is_none() && facts.found.observed.was_created() => {
-            Reason::AwaitingQuorum
-        }
-        Operation::Create => Reason::Bootstrapping,
-        Operation::Repair => Reason::Repairing,
-        Operation::ScaleUp => Reason::ScalingUp,
-        Operation::ScaleDown => Reason::ScalingDown,
-        Operation::CleanUp => Reason::CleaningUp,
-        Operation::Roll => Reason::Rolling,
-        Operation::Rebalance => Reason::Rebalancing,
-        Operation::Hibernate => Reason::Hibernated,
-        Operation::Delete => Reason::Deleting,
-    }
 }
 
 fn balanced(facts: Facts<'_>) -> Finding {
@@ -433,19 +331,26 @@ fn secure(facts: Facts<'_>) -> Option<Finding> {
     Some(finding(ConditionType::Secure, holds, reason, message))
 }
 
-fn ready(facts: Facts<'_>, others: &[Finding]) -> Finding {
+/// The condition `Ready`, if nothing is left to do. A hibernated cluster is as declared.
+fn health(facts: Facts<'_>, others: &[Finding], progress: &Progress) -> Finding {
     let say = |holds, reason, message: String| finding(ConditionType::Ready, holds, reason, message);
     let intent = facts.intent;
     if let Some(invalid) = facts.invalid {
         return say(ConditionStatus::False, Reason::Invalid, invalid.to_string());
     }
+    if intent.hibernate {
+        return Finding::ready(true, Reason::Hibernated, "all pods are stopped; the claims are kept");
+    }
     let of = |type_| others.iter().find(|finding| finding.type_ == type_);
     if let Some(unavailable) =
         of(ConditionType::Available).filter(|finding| finding.status != ConditionStatus::True)
     {
-        let stuck = obstacle(others).filter(|_| unavailable.reason == Reason::Bootstrapping);
-        let unavailable = stuck.unwrap_or(unavailable);
-        return say(ConditionStatus::False, unavailable.reason, unavailable.message.clone());
+        return match progress {
+            Progress::Stalled(reason, message) if unavailable.reason == Reason::Bootstrapping => {
+                say(ConditionStatus::False, *reason, message.clone())
+            }
+            _ => say(ConditionStatus::False, unavailable.reason, unavailable.message.clone()),
+        };
     }
     let Some(view) = view(&facts) else {
         return say(ConditionStatus::False, Reason::Unreachable, facts.found.unreachable_reason.clone());
@@ -488,44 +393,37 @@ fn broken(findings: &[Finding]) -> Option<&Finding> {
     })
 }
 
-/// The condition `Progressing`, if the operator has something to do but cannot continue.
-fn obstacle(findings: &[Finding]) -> Option<&Finding> {
-    findings.iter().find(|finding| {
-        finding.type_ == ConditionType::Progressing
-            && finding.status == ConditionStatus::False
-            && !matches!(finding.reason, Reason::Idle | Reason::Paused | Reason::Hibernated)
-    })
-}
-
-/// The most important condition: what is broken, then what the operator does, then why it cannot
-/// continue, then a problem of backups.
-fn summary(facts: Facts<'_>, others: &[Finding], ready: &Finding) -> String {
+/// The most important condition: what is broken, then what the operator does or why it cannot, then a
+/// problem of backups.
+fn summary(facts: Facts<'_>, others: &[Finding], progress: &Progress, health: &Finding) -> String {
     if facts.intent.paused {
         return "paused".to_owned();
     }
-    let progressing = others.iter().find(|finding| {
-        finding.type_ == ConditionType::Progressing && finding.status == ConditionStatus::True
-    });
-    let unready = Some(ready).filter(|ready| ready.status != ConditionStatus::True);
-    let shown = broken(others).or(progressing).or_else(|| obstacle(others));
-    let backups = others.iter().find(|finding| {
-        finding.type_ == ConditionType::BackedUp
-            && finding.status == ConditionStatus::False
-            && finding.reason != Reason::NoBackups
-    });
-    match shown.or(unready.filter(|_| !facts.intent.hibernate)).or(backups) {
-        Some(finding) => format!("{}: {}", finding.reason, truncate(&finding.message)),
+    let failing = |type_, is_shown: fn(Reason) -> bool| {
+        let mut unmet = others.iter().filter(|finding| finding.status == ConditionStatus::False);
+        unmet.find(|finding| finding.type_ == type_ && is_shown(finding.reason))
+    };
+    let rest = Some(health)
+        .filter(|health| health.status != ConditionStatus::True)
+        .or_else(|| failing(ConditionType::Balanced, |reason| reason == Reason::Rebalancing))
+        .or_else(|| failing(ConditionType::BackedUp, |reason| reason != Reason::NoBackups));
+    match broken(others).map(cause_of).or_else(|| progress.cause()).or_else(|| rest.map(cause_of)) {
+        Some(cause) => summarize(cause),
         None if facts.intent.hibernate => "hibernated".to_owned(),
         None => "ready".to_owned(),
     }
 }
 
-fn truncate(text: &str) -> String {
+fn cause_of(finding: &Finding) -> (Reason, &str) {
+    (finding.reason, &finding.message)
+}
+
+fn summarize((reason, message): (Reason, &str)) -> String {
     const MAX_CHARS: usize = 80;
-    if text.chars().count() <= MAX_CHARS {
-        return text.to_owned();
+    if message.chars().count() <= MAX_CHARS {
+        return format!("{reason}: {message}");
     }
-    text.chars().take(MAX_CHARS - 1).chain(['…']).collect()
+    format!("{reason}: {}…", message.chars().take(MAX_CHARS - 1).collect::<String>())
 }
 
 #[cfg(test)]

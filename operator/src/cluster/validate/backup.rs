@@ -1,8 +1,6 @@
 //! Converts the backup section of the spec to node settings, and both it and the restore section to the
 //! sources of the cluster's data.
 
-use std::collections::BTreeMap;
-
 use crds::KVClusterSpec;
 use crds::Switch;
 use crds::cluster::{Backup, Restore};
@@ -38,11 +36,15 @@ pub struct RestoreChoice {
     pub cluster: Option<ClusterId>,
 }
 
-/// The store to which a cluster writes its backups. It can also be in `config`.
-pub(super) fn store(spec: &KVClusterSpec) -> Option<String> {
-    let of_config = || Some(json!(spec.config.get(BACKUP_STORE)?).as_str()?.trim().to_owned());
-    let store = spec.backup.as_ref().map(|backup| backup.store.clone()).or_else(of_config);
-    store.filter(|store| !store.is_empty() && store != "off")
+/// The settings of the nodes for their backups.
+pub(super) fn settings(given: &Backup) -> impl Iterator<Item = (String, Setting)> {
+    let declared = [
+        (BACKUP_STORE, Some(&given.store)),
+        ("backup_schedule", given.schedule.as_ref()),
+        ("backup_keep", given.keep.as_ref()),
+        ("backup_test_schedule", given.test_schedule.as_ref()),
+    ];
+    declared.into_iter().filter_map(|(name, value)| Some((name.to_owned(), Setting::Text(value?.clone()))))
 }
 
 /// The Secret with the credentials of backup stores. A node has only one.
@@ -52,39 +54,9 @@ pub(super) fn credentials(spec: &KVClusterSpec) -> Option<&str> {
 }
 
 impl Problems {
-    /// Adds the settings from `backup` to those from `config`.
-    pub(super) fn backup(
-        &mut self,
-        given: Option<&Backup>,
-        mut settings: BTreeMap<String, Setting>,
-    ) -> BTreeMap<String, Setting> {
-        let Some(given) = given else { return settings };
-        let declared = [
-            ("store", BACKUP_STORE, Some(&given.store)),
-            ("schedule", "backup_schedule", given.schedule.as_ref()),
-            ("keep", "backup_keep", given.keep.as_ref()),
-            ("testSchedule", "backup_test_schedule", given.test_schedule.as_ref()),
-        ];
-        for (field, name, value) in declared {
-            let Some(value) = value else { continue };
-            if settings.insert(name.to_owned(), Setting::Text(value.clone())).is_some() {
-                self.is_set_twice(name, field);
-            }
-        }
-        if given.credentials.is_some() && settings.contains_key("backup_credentials") {
-            self.is_set_twice("backup_credentials", "credentials");
-        }
-        settings
-    }
-
-    fn is_set_twice(&mut self, name: &str, field: &str) {
-        let message = format!("is also set by spec.backup.{field}: remove one of them");
-        self.add(format!("spec.config[{name}]"), message);
-    }
-
     /// The sources of a cluster whose backups have this name. None: it has no store.
     pub(super) fn restore(&mut self, spec: &KVClusterSpec, cluster_name: String) -> Option<RestoreSources> {
-        let store = store(spec);
+        let store = spec.backup.as_ref().map(|backup| backup.store.clone());
         let hash = format!("{:08x}", crc32c::crc32c(json!([store, spec.restore]).to_string().as_bytes()));
         let own = store.map(|store| BackupSource { store, cluster_name, ..BackupSource::default() });
         let choice = spec.restore.as_ref().and_then(|given| {

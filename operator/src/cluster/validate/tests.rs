@@ -7,7 +7,7 @@ const DEFAULT: &str = "registry.example:5000/trilith-node:0.1.0";
 
 fn cluster(spec: serde_json::Value) -> KVCluster {
     serde_json::from_value(json!({
-        "apiVersion": "kv.trilith.dev/v1alpha1",
+        "apiVersion": "kv.trilith.dev/v1beta1",
         "kind": "KVCluster",
         "metadata": {
             "name": "orders",
@@ -50,7 +50,7 @@ fn resources_without_memory_keep_the_default_memory() {
     for own in [json!({ "requests": { "memory": "2Gi" } }), json!({ "limits": { "memory": "300Mi" } })] {
         assert_eq!(effective(&own), own);
     }
-    let spec = json!({ "pools": [{ "name": "a", "resources": only_cpu }], "engine": { "memory": "1Gi" } });
+    let spec = json!({ "pools": [{ "name": "a", "resources": only_cpu }], "config": { "memory": "1GiB" } });
     assert!(problems(&cluster(spec)).concat().contains("more than the memory limit"));
 }
 
@@ -152,10 +152,9 @@ fn runtime_settings_are_separated() {
         "worker_threads": 2,
         "slow_operation": "off\n",
         "min_free_disk_percent": 7,
-        "backup_store": "file:///b",
     });
-    let valid =
-        validate(&cluster(json!({ "pools": [{ "name": "a" }], "config": given })), DEFAULT, None).unwrap();
+    let spec = json!({ "pools": [{ "name": "a" }], "config": given, "backup": { "store": "file:///b" } });
+    let valid = validate(&cluster(spec), DEFAULT, None).unwrap();
     assert_eq!(valid.config.into_keys().collect::<Vec<_>>(), ["worker_threads"]);
     let live: Vec<_> = valid.runtime_settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
     assert_eq!(
@@ -163,6 +162,7 @@ fn runtime_settings_are_separated() {
         [
             "backup_store=file:///b",
             "min_free_disk_percent=7",
+            "plaintext_clients=off",
             "rebalance=manual",
             "slow_operation=off",
             "snapshot_bytes_per_second=104857600"
@@ -181,62 +181,10 @@ fn plaintext_clients_are_off_unless_the_field_enables_them() {
     }
     assert_eq!(scope_of(PLAINTEXT_CLIENTS), Some(Scope::Live));
     let by_name = cluster(json!({ "pools": [{ "name": "a" }], "config": { "plaintext_clients": "on" } }));
-    assert_eq!(problems(&by_name), ["spec.config[plaintext_clients]: is set by the operator"]);
-}
-
-#[test]
-fn an_engine_with_defaults_adds_no_settings() {
-    let explicit = json!({
-        "compression": "Lz4",
-        "bloomBits": 10,
-        "memoryMappedReads": "Disabled",
-        "backgroundBytesPerSecond": "0",
-    });
-    for engine in [json!({}), explicit] {
-        let cluster = cluster(json!({ "pools": [{ "name": "a" }], "engine": engine }));
-        assert!(validate(&cluster, DEFAULT, None).unwrap().config.is_empty());
-    }
-}
-
-#[test]
-fn an_engine_becomes_settings_of_the_nodes() {
-    let given = cluster(json!({
-        "pools": [{ "name": "a", "resources": { "limits": { "memory": "2Gi" } } }],
-        "engine": {
-            "memory": "1Gi",
-            "blockCache": "512Mi",
-            "compression": "Zstd",
-            "bloomBits": 0,
-            "memoryMappedReads": "Enabled",
-            "backgroundBytesPerSecond": "20M",
-        },
-        "config": { "worker_threads": 2 },
-    }));
-    let config = validate(&given, DEFAULT, None).unwrap().config;
-    let text = |text: &str| Setting::Text(text.to_owned());
-    let expected = [
-        ("background_bytes_per_second", Setting::Number(20_000_000)),
-        ("block_cache_bytes", Setting::Number(512 << 20)),
-        ("bloom_bits", Setting::Number(0)),
-        ("compression", text("zstd")),
-        ("memory", Setting::Number(1 << 30)),
-        ("memory_mapped_reads", text("on")),
-        ("worker_threads", Setting::Number(2)),
-    ];
     assert_eq!(
-        config.into_iter().collect::<Vec<_>>(),
-        expected.map(|(name, value)| (name.to_owned(), value))
+        problems(&by_name),
+        ["spec.config[plaintext_clients]: is set by the operator, or by another field of the spec"]
     );
-}
-
-#[test]
-fn an_invalid_engine_is_rejected() {
-    let bad = cluster(json!({
-        "pools": [{ "name": "a", "resources": { "limits": { "memory": "128Mi" } } }],
-        "engine": { "memory": "200Mi", "bloomBits": 99, "backgroundBytesPerSecond": "1k", "compression": "None" },
-        "config": { "compression": "zstd" },
-    }));
-    insta::assert_snapshot!(problems(&bad).join("\n"));
 }
 
 #[test]
@@ -329,7 +277,7 @@ fn backups_have_one_declaration_and_one_secret() {
         json!(null),
         json!({ "backup_store": "file:///a", "backup_credentials": "/a" }),
     );
-    assert!(twice.contains("spec.config[backup_store]: is also set by spec.backup.store"), "{twice}");
+    assert!(twice.contains("spec.config[backup_store]: is set by"), "{twice}");
     assert!(twice.contains("spec.config[backup_credentials]"), "{twice}");
 }
 

@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use crds::cluster::{
-    ClaimRetention, ClusterVersion, Engine, ImagePullPolicy, InheritedMetadata, Listeners, NetworkAccess,
-    Pool, RebalanceMode, Security, ServiceAccount, SettingValue, Spread,
+    ClaimRetention, ClusterVersion, ImagePullPolicy, InheritedMetadata, Listeners, NetworkAccess, Pool,
+    RebalanceMode, Security, ServiceAccount, SettingValue, Spread,
 };
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -35,14 +35,14 @@ pub struct ValidCluster {
     pub image_pull_secrets: Vec<LocalObjectReference>,
     /// The pools in the order of the spec. Names are unique, and at least one pool has replicas.
     pub pools: Vec<ValidPool>,
-    /// The name of the pool that the scale subresource changes.
-    pub scaled_pool: Option<String>,
+    /// The names of the pools that the scale subresource changes.
+    pub scaled_pools: Vec<String>,
     /// How strictly the nodes are spread.
     pub spread: Spread,
-    /// Encryption and authentication. None: the nodes have no certificates, and the cluster is open.
-    pub security: Option<Security>,
-    /// Whether nodes require security from their first second on. All of them must have certificates, so
-    /// this is only for clusters that were created so.
+    /// Encryption and authentication.
+    pub security: Security,
+    /// Whether nodes require security from their first second on. The controller leaves this out while the
+    /// other nodes do not yet.
     pub starts_secure: bool,
     /// The Secret with the credentials of backup stores.
     pub backup_credentials: Option<String>,
@@ -50,13 +50,10 @@ pub struct ValidCluster {
     pub restore: Option<RestoreSources>,
     /// The listeners for clients, and their Service.
     pub listeners: Listeners,
-    /// Settings that nodes read when they start, including those from `engine`. The operator sets
-    /// none of them itself.
+    /// Settings that nodes read when they start. The operator sets none of them itself.
     pub config: BTreeMap<String, Setting>,
     /// Settings that nodes apply at runtime.
     pub runtime_settings: BTreeMap<String, String>,
-    /// The declared storage engine settings.
-    pub engine: Engine,
     /// Whether there is a `PodDisruptionBudget`.
     pub disruption_budget: bool,
     /// How nodes are restarted for updates.

@@ -22,7 +22,7 @@ use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 use crate::table::plan::{Plan, Step};
 
-const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvtables/orders";
+const PATH: &str = "/apis/kv.trilith.dev/v1beta1/namespaces/shop/kvtables/orders";
 const UID: &str = "00000000-0000-0000-0000-0000000000a1";
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(0xc1));
 
@@ -171,7 +171,7 @@ async fn a_cluster_that_is_being_created_gets_no_requests() {
     let context = context(&server, &admin, Some(Reason::Bootstrapping)).await;
     reconcile_at(&declared(&server), &context, now()).await.unwrap();
     assert!(admin.script.lock().orders.is_empty());
-    assert_eq!(condition(&server, "Progressing"), ("False".to_owned(), "ClusterNotReady".to_owned()));
+    assert_eq!(condition(&server, "Reconciling"), ("True".to_owned(), "ClusterNotReady".to_owned()));
 }
 
 #[tokio::test]
@@ -232,7 +232,7 @@ async fn a_rejected_table_is_reported_once_and_retried_with_backoff() {
     assert_eq!(events, 1);
     assert_eq!(server.events(), ["Warning Rejected"]);
     assert_eq!(delays, [2, 4, 8].map(|seconds| Action::requeue(Duration::from_secs(seconds))));
-    assert_eq!(condition(&server, "Progressing"), ("False".to_owned(), "Rejected".to_owned()));
+    assert_eq!(condition(&server, "Stalled"), ("True".to_owned(), "Rejected".to_owned()));
 }
 
 #[tokio::test]

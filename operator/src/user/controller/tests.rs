@@ -9,6 +9,7 @@ use crds::user::UserSecret;
 use crds::{KVClusterSpec, KVUserSpec};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
 use kube::runtime::reflector::Store;
 use placement::ClusterId;
 use serde_json::json;
@@ -16,14 +17,16 @@ use trilith_client::secret::token_credential;
 use uuid::Uuid;
 
 use super::*;
+use crate::cluster::certificates;
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
+use crate::runtime::work_queue::WorkQueue;
 use crate::user::secret::password;
 
 mod credentials;
 
-const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvusers/ann";
+const PATH: &str = "/apis/kv.trilith.dev/v1beta1/namespaces/shop/kvusers/ann";
 const SECRET: &str = "/api/v1/namespaces/shop/secrets/ann-trilith";
 const COPY: &str = "/api/v1/namespaces/team/secrets/ann-trilith";
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(1));
@@ -48,6 +51,7 @@ fn user() -> KVUser {
 fn clusters() -> Store<KVCluster> {
     let mut cluster = KVCluster::new("kv", KVClusterSpec::of_pools(vec![Pool::new("a", 1)]));
     cluster.metadata.namespace = Some("shop".to_owned());
+    cluster.metadata.uid = Some(CLUSTER.to_string());
     store(vec![cluster])
 }
 
@@ -60,7 +64,11 @@ async fn connected(server: &ApiServer) -> (Context, FakeAdmin) {
     let context = fixtures::context(server, Caches { clusters: clusters(), ..caches(server) });
     let key = NamespacedName { namespace: "shop".to_owned(), name: "kv".to_owned() };
     context.connections.connect(&key, CLUSTER, vec![format!("{ip}:7400")], None).unwrap();
-    (context, admin)
+    let pass =
+        Pass { context: &context, now: Timestamp::now(), cluster: key, is_paused: false, is_deleted: false };
+    certificates::reconcile(&pass, &clusters().state()[0], None).await;
+    server.take_requests();
+    (Context { user_queue: WorkQueue::default(), ..context }, admin)
 }
 
 #[tokio::test]
@@ -233,7 +241,7 @@ async fn a_user_takes_its_password_from_a_declared_secret() {
     };
     Argon2::default().verify_password(b"p@ss/word", &PasswordHash::new(&hash).unwrap()).unwrap();
     let data = serde_json::from_value::<Secret>(server.object(SECRET).unwrap()).unwrap().data.unwrap();
-    assert_eq!(data["uri"].0, b"http://ann:p%40ss%2Fword@kv.shop.svc:7402");
+    assert_eq!(data["uri"].0, b"https://ann:p%40ss%2Fword@kv.shop.svc:7402");
     assert_eq!(data["endpoint"].0, b"kv.shop.svc:7400");
     assert_eq!(data["grpc-target"].0, b"dns:///kv-nodes.shop.svc:7400");
 }

@@ -1,6 +1,6 @@
 //! The status says which failure a cluster survives.
 
-use crds::conditions::ConditionType::{Degraded, FaultTolerant, Progressing, Ready};
+use crds::conditions::ConditionType::{Degraded, FaultTolerant, Ready, Reconciling};
 
 use super::test_cluster::TestCluster;
 use super::*;
@@ -82,7 +82,7 @@ async fn a_cluster_is_ready_while_a_pod_waits_for_a_better_machine() {
     let report = report(&mut cluster).await;
     assert!(report.starts_with("Nothing, False SharedMachine"), "{report}");
     assert!(report.contains("add a machine with room for kv-a-3-0"), "{report}");
-    for (type_, expected) in [(Ready, "True"), (Degraded, "False"), (Progressing, "False Idle")] {
+    for (type_, expected) in [(Ready, "True"), (Degraded, "False"), (Reconciling, "False Idle")] {
         assert!(cluster.condition(type_).starts_with(expected), "{}", cluster.condition(type_));
     }
     assert_eq!(fixtures::health(&cluster.resource), "Healthy");

@@ -17,7 +17,6 @@ fn metadata(entries: &Value) -> InheritedMetadata {
 /// A cluster that has every kind of object.
 fn complete_cluster(entries: &Value) -> KVCluster {
     let mut cluster = resource(3);
-    cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
     cluster.spec.network_policy.mode = Switch::Enabled;
     cluster.spec.monitoring.service_monitor = Switch::Enabled;
     cluster.spec.listeners.service.annotations.insert("balancer".to_owned(), "internal".to_owned());
@@ -96,7 +95,7 @@ async fn a_change_restarts_no_node_and_is_written_once() {
         assert_everywhere(&server, "team", Some("shop"));
         let requests = server.take_requests();
         assert!(!requests.contains("DELETE"), "{requests}");
-        assert_eq!(requests.is_empty(), !is_first, "{requests}");
+        assert_eq!(requests.contains("PATCH"), is_first, "{requests}");
     }
 }
 

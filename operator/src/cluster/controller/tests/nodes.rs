@@ -1,6 +1,6 @@
 //! Nodes are added and replaced, while the API server rejects requests or the spec is invalid.
 
-use crds::conditions::ConditionType::{Available, Progressing, Ready};
+use crds::conditions::ConditionType::{Available, Ready, Reconciling, Stalled};
 
 use super::test_cluster::TestCluster;
 use super::*;
@@ -9,6 +9,10 @@ const BUDGET: &str = "/apis/policy/v1/namespaces/shop/poddisruptionbudgets/kv";
 
 fn writes(requests: &str) -> Vec<&str> {
     requests.lines().filter(|request| !request.starts_with("GET")).collect()
+}
+
+fn make_invalid(cluster: &mut TestCluster) {
+    cluster.resource.spec.config = serde_json::from_value(json!({ "memory": "1TiB" })).unwrap();
 }
 
 fn start_update(cluster: &mut TestCluster) {
@@ -129,8 +133,8 @@ async fn a_node_that_a_dry_run_rejects_gets_no_objects_and_does_not_stop_an_upda
         cluster.resource.spec.pools[0].replicas = Some(4);
         cluster.reconcile().await;
         assert_eq!(
-            cluster.condition(Progressing),
-            "False ObjectRejected: kv-a-3-0 cannot be created: exceeded quota"
+            cluster.condition(Stalled),
+            "True ObjectRejected: kv-a-3-0 cannot be created: exceeded quota"
         );
         start_update(&mut cluster);
         assert_eq!(of_verb(&cluster.reconcile().await, "DELETE"), [format!("DELETE {PODS}/kv-a-1-0")]);
@@ -146,9 +150,9 @@ async fn repair_status_and_budget_continue_with_the_last_valid_spec() {
         |cluster: &TestCluster| cluster.server.object(BUDGET).unwrap()["spec"]["minAvailable"].clone();
     start_update(&mut cluster);
     cluster.resource.spec.pools[0].replicas = Some(5);
-    cluster.resource.spec.engine.memory = Some(crds::ByteQuantity::new("1Ti"));
+    make_invalid(&mut cluster);
     assert_eq!(writes(&cluster.reconcile().await), ["POST event Invalid", &format!("PATCH {PATH}/status")]);
-    assert!(cluster.condition(Progressing).starts_with("False Invalid"));
+    assert!(cluster.condition(Stalled).starts_with("True Invalid"));
     assert_eq!(min_available(&cluster), 2);
     assert!(writes(&cluster.reconcile().await).is_empty());
 
@@ -157,28 +161,27 @@ async fn repair_status_and_budget_continue_with_the_last_valid_spec() {
     assert_eq!(min_available(&cluster), 3);
     assert_eq!(cluster.status()["nodes"][1]["state"], "Lost");
     assert!(cluster.set("kv-a-3").unwrap()["spec"].to_string().contains("trilith-node:1"));
-    for (type_, expected) in [(Available, "True"), (Progressing, "True Repairing"), (Ready, "False Invalid")]
-    {
+    assert_eq!(cluster.status()["operation"]["kind"], "Repair");
+    for (type_, expected) in [(Available, "True"), (Stalled, "True Invalid"), (Ready, "False Invalid")] {
         assert!(cluster.condition(type_).starts_with(expected), "{}", cluster.condition(type_));
     }
 
     cluster.resource.metadata.generation = Some(3);
-    cluster.resource.spec.engine.memory = None;
+    cluster.resource.spec.config.clear();
     cluster.reconcile().await;
     assert_eq!(cluster.status()["pools"][0]["declared"], 5);
 }
 
 #[tokio::test]
-async fn a_cached_status_does_not_bring_back_an_older_spec() {
+async fn cached_notes_do_not_bring_back_an_older_spec() {
     let mut cluster = TestCluster::in_three_zones().await;
-    let cached = cluster.resource.status.clone();
+    let cached = caches(&cluster.server).config_maps;
     cluster.resource.metadata.generation = Some(2);
     cluster.resource.spec.pools[0].replicas = Some(4);
     cluster.reconcile().await;
-    cluster.resource.status = cached;
     cluster.resource.metadata.generation = Some(3);
-    cluster.resource.spec.engine.memory = Some(crds::ByteQuantity::new("1Ti"));
-    let requests = cluster.reconcile().await;
+    make_invalid(&mut cluster);
+    let requests = cluster.reconcile_with(|caches| caches.config_maps = cached).await;
     assert!(!requests.contains("DELETE"), "{requests}");
     assert_eq!(cluster.status()["pools"][0]["declared"], 4);
 }
@@ -197,5 +200,6 @@ async fn an_undrain_is_not_reported_as_a_scale_down() {
     let mut cluster = TestCluster::in_three_zones().await;
     cluster.admin.script.lock().status.nodes[2].entry.as_mut().unwrap().set_state(v1::NodeState::Draining);
     cluster.reconcile().await;
-    assert_eq!(cluster.condition(Progressing), "True Rebalancing: undrain kv-a-2-0");
+    assert_eq!(cluster.status()["operation"]["kind"], "Rebalance");
+    assert!(cluster.condition(Reconciling).starts_with("False Idle"));
 }

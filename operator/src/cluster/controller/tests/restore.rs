@@ -34,7 +34,7 @@ async fn a_cluster_starts_empty_only_if_its_store_responds_and_has_no_predecesso
     // Returns whether the cluster is ready, and whether it writes backups.
     let mut apply = async |store: &str| {
         resource.spec.backup = Some(serde_json::from_value(json!({ "store": store })).unwrap());
-        for _ in 0..2 {
+        for _ in 0..3 {
             let context = context(&server, pods.clone(), claims(&server));
             reconcile_at(&resource, &context, now).await.unwrap();
             resource.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();

@@ -7,7 +7,6 @@ async fn a_new_cluster_requires_security_and_gets_certificates_before_pods() {
     let server = ApiServer::default();
     let context = context(&server, Vec::new(), Vec::new());
     reconcile_at(&secure(), &context, Timestamp::now()).await.unwrap();
-    assert_eq!(server.object(PATH).unwrap()["metadata"]["annotations"][SECURITY], "Required");
     let requests = server.take_requests();
     let at = |request: &str| requests.find(request).unwrap_or_else(|| panic!("no {request}: {requests}"));
     assert!(at("PATCH /api/v1/namespaces/shop/secrets/kv-peers-tls") < at(&format!("PATCH {SET}")));
@@ -17,17 +16,19 @@ async fn a_new_cluster_requires_security_and_gets_certificates_before_pods() {
     assert!(pod.contains("TRILITH_SECURITY"), "the nodes would be open until they know the mode: {pod}");
 }
 
-/// The cache may not have the annotation yet, and `kubectl replace` removes it.
+/// A node that starts secure could not join the open ones.
 #[tokio::test]
-async fn a_new_cluster_stays_secure_without_its_annotation() {
-    for (first, is_secure) in [(secure(), true), (resource(1), false)] {
+async fn nodes_start_secure_only_in_a_cluster_that_is_new_or_secure() {
+    for (first, starts_secure) in [(secure(), true), (resource(1), false)] {
         let server = ApiServer::default();
-        let now = Timestamp::now();
-        reconcile_at(&first, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
-        let context = context(&server, Vec::new(), Vec::new());
-        let found = observe::objects(&context.caches, &secure(), now.as_second());
-        let declared = declare_security(&pass(&context, Timestamp::now()), secure(), &found).await.unwrap();
-        assert_eq!(declared.annotations().contains_key(SECURITY), is_secure);
+        for resource in [first, secure(), secure()] {
+            let context = context(&server, Vec::new(), server.of_kind("persistentvolumeclaims"));
+            reconcile_at(&resource, &context, Timestamp::now()).await.unwrap();
+        }
+        assert_eq!(
+            server.object(SET).unwrap()["spec"].to_string().contains("TRILITH_SECURITY"),
+            starts_secure
+        );
     }
 }
 
@@ -41,14 +42,14 @@ async fn a_cluster_that_starts_secure_gets_no_plain_connection() {
     let context = context(&server, pods, Vec::new());
     let now = Timestamp::now().as_second();
     let mut cluster = resource(3);
-    cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
+    cluster.spec.security.mode = SecurityMode::Required;
     let pass = pass(&context, Timestamp::now());
     assert_eq!(certificates::reconcile(&pass, &cluster, None).await.problem, None);
     let key = pass.cluster.clone();
-    let tls = certificates::observe(&pass, &cluster).await.unwrap().tls;
+    let tls = certificates::observe(&pass, &cluster).await.tls;
     let mut found = observe::objects(&context.caches, &cluster, now);
     assert_eq!((found.hosts.len(), tls.is_some()), (3, true));
-    observe::query_data_plane(&context.connections, &key, tls, &mut found).await;
+    observe::query_data_plane(&context.connections, &key, (tls, SecurityMode::Required), &mut found).await;
     assert_eq!(found.observed.data, DataPlane::Unknown);
 }
 
@@ -88,7 +89,6 @@ async fn the_certificate_follows_the_declared_names_and_the_load_balancer() {
     let server = ApiServer::default();
     let now = Timestamp::now();
     let mut cluster = secure();
-    cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
     reconcile_at(&cluster, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     let authority = secret_entry(&server, "kv-clients-tls", "ca.crt");
     let outside = ["kv.example.com", "fd00::1", "lb.cloud.example", "203.0.113.7"];
@@ -136,14 +136,7 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
     let [old_ca, old] = current();
     let [new_ca, new] = ["ca.crt", "tls.crt"].map(|key| secret_entry(&server, "own", key));
 
-    let certificates = Certificates { peers: Some("own".to_owned()), ..Certificates::default() };
-    cluster.spec.security = Some(Security {
-        mode: SecurityMode::Required,
-        plaintext_clients: Switch::Disabled,
-        certificates,
-        encryption_key: None,
-        rotation_grace_period: None,
-    });
+    cluster.spec.security.certificates.peers = Some("own".to_owned());
     let pod = json!({ "metadata": {
         "name": "kv-a-0-0", "namespace": "shop", "labels": { "app.kubernetes.io/instance": "kv" },
     } });

@@ -41,12 +41,18 @@ impl TestCluster {
 
     /// Returns the requests to the API server.
     pub async fn reconcile(&mut self) -> String {
+        self.reconcile_with(|_| {}).await
+    }
+
+    /// The same, after a change of the caches.
+    pub async fn reconcile_with(&mut self, change: impl FnOnce(&mut Caches)) -> String {
         let mut claims = claims(&self.server);
         for unused in claims.iter_mut().skip(self.admin.script.lock().status.nodes.len()) {
             unused.labels_mut().remove(NODE_ID);
         }
         let mut context = context(&self.server, self.pods.clone(), claims);
         context.caches.machines = store(self.machines.values().cloned().collect());
+        change(&mut context.caches);
         reconcile_at(&self.resource, &context, self.now).await.unwrap();
         self.resource.status = serde_json::from_value(self.status()).unwrap();
         self.server.take_requests()

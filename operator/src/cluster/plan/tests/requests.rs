@@ -61,7 +61,7 @@ fn pods_that_work_are_restarted_only_in_a_maintenance_window() {
     let plan = world.plan();
     assert!(plan.is_empty(), "{plan}");
     let postponed = "3 nodes are restarted in the next maintenance window, from 1970-01-13T02:00:00Z on";
-    assert_eq!(plan.postponed.as_deref(), Some(postponed));
+    assert_eq!(plan.postponed.as_ref().unwrap().message, postponed);
     assert_eq!(plan.requeue, Some((opens - world.observed.now).unsigned_abs()));
 
     world.pod_mut("kv-a-1-0").ready = false;

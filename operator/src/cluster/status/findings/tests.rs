@@ -4,10 +4,11 @@ use placement::NodeId;
 use uuid::Uuid;
 
 use super::*;
-use crate::cluster::apply::BlockedStep;
+use crate::cluster::apply::{BlockCause, BlockedStep};
 use crate::cluster::intent::Intent;
 use crate::cluster::observe::ClusterState;
 use crate::cluster::observed::{Identity, Machine, ObservedCluster, Seat, Set};
+use crate::cluster::plan::{Operation, Step};
 use crate::cluster::validate::{ValidCluster, validate};
 use crate::dataplane::{DataPlane, SettingView};
 use crate::fixtures::node_view;
@@ -26,6 +27,7 @@ impl Case {
     /// Three healthy nodes, each on its own machine.
     fn healthy() -> Self {
         let mut resource = KVCluster::new("kv", KVClusterSpec::of_pools(vec![Pool::new("a", 3)]));
+        resource.spec.security.mode = SecurityMode::Open;
         resource.metadata.namespace = Some("shop".to_owned());
         resource.metadata.uid = Some(Uuid::from_u128(0xc1).to_string());
         let cluster = validate(&resource, "trilith-node:1", None).unwrap();
@@ -219,12 +221,11 @@ fn a_lost_machine_is_named_during_an_update() {
     view.nodes.values_mut().find(|node| node.name == "kv-a-0-0").unwrap().alive = false;
     let report = case.report();
     assert_eq!(report.summary, "NodesNotReady: node0 is unreachable; kv-a-0-0 runs on it");
-    let progressing = condition(&report, ConditionType::Progressing);
-    assert_eq!(progressing, (ConditionStatus::True, Reason::Rolling));
+    assert_eq!(condition(&report, ConditionType::Reconciling), (ConditionStatus::True, Reason::Rolling));
 
     case.plan.problems = vec![PlanProblem { reason: Reason::Blocked, message: "add a machine".to_owned() }];
-    let progressing = condition(&case.report(), ConditionType::Progressing);
-    assert_eq!(progressing, (ConditionStatus::False, Reason::Blocked), "waiting does not help");
+    let stalled = condition(&case.report(), ConditionType::Stalled);
+    assert_eq!(stalled, (ConditionStatus::True, Reason::Blocked), "waiting does not help");
 }
 
 #[test]
@@ -288,12 +289,45 @@ fn lost_volumes_make_a_cluster_unavailable() {
 }
 
 #[test]
-fn a_restart_that_waits_for_its_window_is_shown_although_the_cluster_is_ready() {
+fn a_restart_that_waits_for_its_window_is_neither_done_nor_in_progress() {
     let mut case = Case::healthy();
-    case.plan.postponed = Some("3 nodes are restarted on Monday".to_owned());
+    let message = "3 nodes are restarted on Monday".to_owned();
+    case.plan.postponed = Some(PlanProblem { reason: Reason::OutsideMaintenanceWindow, message });
     let report = case.report();
     assert_eq!(report.summary, "OutsideMaintenanceWindow: 3 nodes are restarted on Monday");
-    assert_eq!(condition(&report, ConditionType::Ready).0, ConditionStatus::True);
+    for type_ in [ConditionType::Ready, ConditionType::Reconciling, ConditionType::Stalled] {
+        assert_eq!(condition(&report, type_).0, ConditionStatus::False);
+    }
+}
+
+/// The moves of a table that has lost its only replica never end.
+#[test]
+fn moves_neither_hide_an_obstacle_nor_count_as_unfinished_work() {
+    let mut case = Case::healthy();
+    case.plan.operation = Some(Operation::Rebalance);
+    case.plan.waiting_for = Some("waiting for 2 moves".to_owned());
+    assert_eq!(condition(&case.report(), ConditionType::Ready).0, ConditionStatus::True);
+    let message = "see `trilith cluster recover`".to_owned();
+    case.plan.problems = vec![PlanProblem { reason: Reason::Blocked, message }];
+    assert_eq!(case.report().summary, "Blocked: see `trilith cluster recover`");
+}
+
+/// Helm would roll the release back.
+#[test]
+fn a_failure_that_may_end_by_itself_does_not_stall_a_cluster() {
+    for (by, stalls) in [
+        (BlockCause::ApiServer, true),
+        (BlockCause::Unreachable, false),
+        (BlockCause::DataPlane, false),
+        (BlockCause::SafetyCheck, false),
+    ] {
+        let mut case = Case::healthy();
+        let step = Step::Join { pod: "kv-a-3-0".to_owned() };
+        case.outcome.blocked = Some(BlockedStep { step, why: String::new(), by });
+        let report = case.report();
+        assert_eq!(condition(&report, ConditionType::Stalled).0, stalls.into(), "{by:?}");
+        assert_eq!(condition(&report, ConditionType::Reconciling).0, (!stalls).into(), "{by:?}");
+    }
 }
 
 #[test]

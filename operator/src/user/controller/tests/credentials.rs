@@ -5,6 +5,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use kube::runtime::controller::Action;
 
 use super::*;
+use crate::cluster::notes::Notes;
 use crate::user::sweep;
 
 const START: Timestamp = Timestamp::constant(1_780_000_000, 0);
@@ -138,7 +139,10 @@ async fn only_users_whose_resource_is_gone_are_dropped() {
 async fn users_follow_the_last_valid_spec_of_their_cluster() {
     let (server, mut context, admin) = with_ready_user().await;
     let mut cluster = KVCluster::clone(&clusters().state()[0]);
-    cluster.status.get_or_insert_default().last_valid_spec = crate::cluster::last_valid::record(&cluster);
+    let valid = crate::cluster::validate::validate(&cluster, "trilith-node:1", None).unwrap();
+    let notes = Notes { last_valid_spec: Some(cluster.spec.clone()), ..Notes::default() };
+    notes.store(&context, &valid).await.unwrap();
+    context.caches.config_maps = store(server.of_kind("configmaps"));
     cluster.spec.pools.clear();
     cluster.spec.hibernate = crds::Switch::Enabled;
     context.caches.clusters = store(vec![cluster]);

@@ -13,8 +13,13 @@ use crate::cluster::status::survives;
 /// Three faults and their consequences need no more advice than this.
 const MAX_ADVICE: usize = 10;
 /// The conditions that the person reads, in this order.
-const CONDITIONS: [ConditionType; 4] =
-    [ConditionType::Progressing, ConditionType::Degraded, ConditionType::FaultTolerant, ConditionType::Ready];
+const CONDITIONS: [ConditionType; 5] = [
+    ConditionType::Stalled,
+    ConditionType::Reconciling,
+    ConditionType::Degraded,
+    ConditionType::FaultTolerant,
+    ConditionType::Ready,
+];
 
 /// Checks a cluster at rest, and follows the advice of its status until it has reached all goals.
 pub fn follow_until_healthy(state: &mut State) {
@@ -31,12 +36,12 @@ pub fn follow_until_healthy(state: &mut State) {
             panic!("the cluster lacks {}, although there is room", goal.name);
         }
         assert!(survives(&world.observed).is_none_or(|shown| shown == goals::survives(world)));
-        let [progressing, .., ready] = shown;
+        let [stalled, .., ready] = shown;
         if unmet.is_empty() && ready.status == ConditionStatus::True {
             return;
         }
-        let advises_recovery = progressing.reason == Reason::VolumesMissing
-            || progressing.message.contains("trilith cluster recover");
+        let advises_recovery =
+            stalled.reason == Reason::VolumesMissing || stalled.message.contains("trilith cluster recover");
         if advises_recovery && goals::has_lost_data(world) {
             return;
         }
@@ -47,7 +52,7 @@ pub fn follow_until_healthy(state: &mut State) {
         let names_disk = shown.iter().any(|condition| condition.message.contains(DISK_ERROR));
         // No other change of the spec has an effect before this one.
         if ready.reason == Reason::Invalid {
-            state.edit(|resource| resource.spec.engine.memory = None);
+            state.edit(|resource| resource.spec.config.clear());
         } else if let Some(machine) = broken {
             state.world.cordon(machine);
         } else if names_disk && !world.broken_disks.is_empty() {

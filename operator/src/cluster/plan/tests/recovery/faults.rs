@@ -1,7 +1,8 @@
 //! The faults and changes of the search.
 
+use crds::Switch;
 use crds::annotations::PAUSED;
-use crds::{ByteQuantity, Switch};
+use crds::cluster::SettingValue;
 use kube::ResourceExt;
 
 use super::super::world::{BrokenDisk, Volumes, World};
@@ -181,7 +182,9 @@ impl Fault {
             Self::ScaleUp => require(scale(state, 2))?,
             Self::ScaleDown => require(scale(state, -2))?,
             Self::InvalidSpec => {
-                require(state.edit(|resource| resource.spec.engine.memory = Some(ByteQuantity::new("1Ti"))))?;
+                require(state.edit(|resource| {
+                    resource.spec.config = [("memory".to_owned(), SettingValue::Number(1 << 40))].into()
+                }))?;
                 assert!(state.invalid.is_some());
             }
             Self::Revert => {

@@ -9,7 +9,6 @@ use crds::{KVCluster, KVClusterSpec};
 use super::super::world::{self, Volumes, World};
 use crate::cluster::apply::Outcome;
 use crate::cluster::intent::Intent;
-use crate::cluster::last_valid;
 use crate::cluster::observe::ClusterState;
 use crate::cluster::status::{Facts, findings};
 use crate::cluster::validate::{InvalidSpec, ValidCluster, validate};
@@ -41,6 +40,7 @@ pub struct State {
     pub invalid: Option<InvalidSpec>,
     /// The spec that the operator works with.
     cluster: Rc<ValidCluster>,
+    last_valid: Rc<KVClusterSpec>,
     /// The number of images so far.
     images: usize,
 }
@@ -76,8 +76,15 @@ impl State {
         resource.metadata.namespace = Some("shop".to_owned());
         resource.metadata.uid = Some(world.intent.uid.to_string());
         let cluster = Rc::new(validate(&resource, FIRST_IMAGE, None).unwrap());
-        let mut state =
-            Self { layout, world, resource: Rc::new(resource), invalid: None, cluster, images: 1 };
+        let mut state = Self {
+            layout,
+            world,
+            resource: Rc::new(resource),
+            invalid: None,
+            cluster,
+            last_valid: Rc::new(layout.spec()),
+            images: 1,
+        };
         state.edit(|_| {});
         state.world.run(50);
         state.world.create_table();
@@ -90,12 +97,12 @@ impl State {
         change(&mut resource);
         let differs = resource != *self.resource;
         let invalid = validate(&resource, FIRST_IMAGE, None).err();
-        let effective = match invalid {
-            Some(_) => last_valid::with_recorded_spec(resource.clone()),
-            None => resource.clone(),
-        };
+        // While the spec is invalid, the last valid one applies with the current annotations.
+        if invalid.is_none() {
+            self.last_valid = Rc::new(resource.spec.clone());
+        }
+        let effective = KVCluster { spec: KVClusterSpec::clone(&self.last_valid), ..resource.clone() };
         let cluster = validate(&effective, FIRST_IMAGE, None).expect("a spec to continue with");
-        resource.status.get_or_insert_default().last_valid_spec = last_valid::record(&effective);
         let mut intent = Intent { security: SecurityMode::Open, ..Intent::from(&cluster) };
         intent.settings.clear();
         // The name of the image is easier to read than a hash.
