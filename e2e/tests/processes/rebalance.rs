@@ -205,6 +205,12 @@ async fn rejoin_as_a_new_node(
     cluster.start(0).await?;
     ensure!(cluster.status_of(0).await?.cluster.is_empty(), "it joined a cluster without a request");
     cluster.stop(0).await?;
+    // This is left if the response to a join is lost, and the cluster then removes the silent node.
+    let pending = format!(
+        "{{format: 1, node: {old}, cluster: null, known_nodes: [], is_creating_cluster: false, \
+         granted_lease_ms: 0, lost_nodes: []}}"
+    );
+    std::fs::write(data.join("identity.yaml"), pending)?;
     let join = ["--join", &cluster.endpoint(member)?];
     cluster.start_with(0, &join).await?;
     let new = until("the node has joined", async || {

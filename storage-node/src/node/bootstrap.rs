@@ -173,9 +173,17 @@ impl Node {
             let deadline = clock::now() + timeout;
             let outside = join::discover(address).await?;
             // Write the identity first, so that a repeated join uses the same node id.
-            let pending = self.new_identity(None, None)?;
-            let request = join::registration(self.entry(pending.node), outside.cluster);
-            let registered = join::register(&request, &outside.peers, deadline).await?;
+            let mut pending = self.new_identity(None, None)?;
+            let registered = loop {
+                let request = join::registration(self.entry(pending.node), outside.cluster);
+                let registered = join::register(&request, &outside.peers, deadline).await?;
+                if !registered.removed {
+                    break registered;
+                }
+                // The response to an earlier join was lost, and the cluster has removed the silent node since.
+                pending.node = NodeId(runtime::random_uuid());
+                self.folder.write_identity(&pending).map_err(|error| failure::internal(error.to_string()))?;
+            };
             self.adopt_security(&registered.settings.unwrap_or_default())?;
             let known = registered
                 .nodes
