@@ -163,7 +163,10 @@ impl PartitionHealth {
         let healthy = match group {
             Some(report) => {
                 let view = GroupView::new(partition, report, alive, max_lag);
-                partition.voters().filter(|voter| view.is_healthy(voter.id)).count()
+                // During a move, the group has its new voter before the map does.
+                let mut voters = view.voters();
+                voters.extend(partition.voters().map(|voter| voter.id));
+                voters.into_iter().filter(|voter| view.is_healthy(*voter)).count()
             }
             None => partition.voters().filter(|voter| alive.contains(&voter.node)).count(),
         };

@@ -345,7 +345,8 @@ fn summary(state: &MetaState, status: &StatusResponse, blocked_partitions: u64) 
 
 #[cfg(test)]
 mod tests {
-    use proto::internal::{GroupReport, ReportRequest};
+    use proto::internal::meta_command::Command;
+    use proto::internal::{AdvanceMove, GroupReport, ReportRequest};
     use proto::v1::status_response::Health;
 
     use super::*;
@@ -437,6 +438,33 @@ mod tests {
         let observed =
             ObservedReports { reports: &reports, now_ms: 10_500, alive_within_ms: 3_000, max_lag: 10 };
         assert_eq!(moves(&state, &observed)[0].line, "partition 1 of orders: leader from node-1 to node-2");
+    }
+
+    #[test]
+    fn a_partition_lacks_no_replica_while_a_move_switches_its_voters() {
+        let mut state = cluster(4);
+        must(&mut state, table("orders", &[&[1, 2, 3]]));
+        let id = PartitionId(1);
+        let replicas = |state: &MetaState| -> Vec<u64> {
+            state.map().partitions[&id].replicas.iter().map(|replica| replica.id.0).collect()
+        };
+        let replica = placement::ReplicaId(replicas(&state)[2]);
+        let order = placement::Move::Replace { partition: id, replica, from: node(3), to: node(4) };
+        let advance = AdvanceMove {
+            id: start_move(&mut state, order).0,
+            from: proto::v1::MoveStage::Queued.into(),
+            to: proto::v1::MoveStage::CatchingUp.into(),
+            ..AdvanceMove::default()
+        };
+        must(&mut state, Command::AdvanceMove(advance));
+        let [first, second, _, new] = replicas(&state)[..] else { panic!("the move has added no replica") };
+        let mut reports = Reports::starting_at(0);
+        for number in 1..=4 {
+            let groups =
+                (number == 1).then(|| group(1, first, &[first, second, new], &[])).into_iter().collect();
+            reports.record(node(number), ReportRequest { groups, ..ReportRequest::default() }, 10_000);
+        }
+        assert_eq!(ask(&state, &reports, 0).partitions_under_replicated, 0);
     }
 
     #[test]
