@@ -94,6 +94,12 @@ names! {
         GrowingVolumes,
         /// The storage class does not allow volume expansion.
         VolumeCannotGrow,
+        /// A volume cannot get the declared attributes class, or its data does not fit into the lowered size.
+        VolumeCannotChange,
+        /// The claim of a node is being deleted. Its data is lost when its pod stops.
+        ClaimDeleted,
+        /// The declared storage class does not exist, so no node can be added or replaced.
+        StorageClassMissing,
         /// The resource is being created in the data plane.
         Creating,
         /// The resource is being changed in the data plane.

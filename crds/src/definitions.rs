@@ -42,14 +42,6 @@ pub fn kvclusters() -> CustomResourceDefinition {
                 "!self.metadata.name.endsWith('-nodes')",
                 "the name of a cluster must not end with -nodes: that suffix is reserved for the Service of its nodes",
             ),
-            rule(
-                &immutable_with_volumes("zone"),
-                "the zone of a pool cannot change once it has volumes, because they cannot move: add a pool for the new zone, and remove this one when the new pool is ready",
-            ),
-            rule(
-                &immutable_with_volumes("storage.storageClassName"),
-                "the storage class of a pool cannot change once it has volumes: add a pool with the new class, and remove this one when the new pool is ready",
-            ),
         ]);
     })
 }
@@ -79,17 +71,6 @@ pub fn kvusers() -> CustomResourceDefinition {
 /// The definition of `KVBackup`.
 pub fn kvbackups() -> CustomResourceDefinition {
     definition::<KVBackup>(|_| {})
-}
-
-/// The rule that an optional field of a pool does not change while the pool has volumes. Before that
-/// a mistake can be corrected. Only a rule of the whole resource can read the status.
-fn immutable_with_volumes(field: &str) -> String {
-    let is_same = format!("has(p.{field}) == has(o.{field}) && (!has(p.{field}) || p.{field} == o.{field})");
-    format!(
-        "!has(self.status) || !has(self.status.pools) || self.spec.pools.all(p, \
-         oldSelf.spec.pools.all(o, o.name != p.name || ({is_same})) || \
-         !self.status.pools.exists(s, s.name == p.name && has(s.volumes) && s.volumes > 0))"
-    )
 }
 
 fn rule(rule: &str, message: &str) -> ValidationRule {

@@ -2,14 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
-use crds::cluster::status::PoolStatus;
 use crds::cluster::{EncryptionKey, Pool, RebalanceMode, Retention, Unavailability};
 use crds::table::{Index, IndexType, TableRestore};
 use crds::table::{ValueConstraint, Values};
-use crds::{
-    ByteQuantity, KVCluster, KVClusterSpec, KVClusterStatus, KVTable, KVTableSpec, Switch, TimeSpan,
-    definitions,
-};
+use crds::{ByteQuantity, KVCluster, KVClusterSpec, KVTable, KVTableSpec, Switch, TimeSpan, definitions};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray,
 };
@@ -161,20 +157,6 @@ fn a_version_and_an_image_exclude_each_other() {
 }
 
 #[test]
-fn immutable_fields_are_rejected_with_a_reason() {
-    let mut before = cluster("orders", vec![Pool::new("a", 3)]);
-    let pools = vec![PoolStatus { name: "a".to_owned(), volumes: 1, ..PoolStatus::default() }];
-    before.status = Some(KVClusterStatus { pools, ..KVClusterStatus::default() });
-    assert_eq!(cluster_errors(&before, Some(&before)), "");
-    let mut after = before.clone();
-    after.spec.pools[0].storage.storage_class_name = Some("fast".to_owned());
-    assert!(cluster_errors(&after, Some(&before)).contains("the storage class of a pool cannot change"));
-    let mut after = before.clone();
-    after.spec.pools[0].zone = Some("zone-1".to_owned());
-    assert!(cluster_errors(&after, Some(&before)).contains("the zone of a pool cannot change"));
-}
-
-#[test]
 fn volumes_grow_up_to_a_larger_size() {
     let mut growing = cluster("orders", vec![Pool::new("a", 3)]);
     growing.spec.pools[0].storage.max_size = Some(ByteQuantity::new("1Ti"));
@@ -184,20 +166,14 @@ fn volumes_grow_up_to_a_larger_size() {
 }
 
 #[test]
-fn a_wrong_storage_class_or_zone_can_be_corrected_before_there_are_volumes() {
-    let mut before = cluster("orders", vec![Pool::new("a", 3), Pool::new("b", 3)]);
-    before.spec.pools[1].storage.storage_class_name = Some("fsat".to_owned());
-    before.spec.pools[1].zone = Some("zone-11".to_owned());
+fn the_storage_class_and_the_zone_of_a_pool_can_change() {
+    let before = cluster("orders", vec![Pool::new("a", 3)]);
     let mut after = before.clone();
-    after.spec.pools[1].storage.storage_class_name = Some("fast".to_owned());
-    after.spec.pools[1].zone = None;
-    assert_eq!(cluster_errors(&after, Some(&before)), "", "there is no status yet");
-    let volumes = [("a", 3), ("b", 0)];
-    let pools =
-        volumes.map(|(name, volumes)| PoolStatus { name: name.to_owned(), volumes, ..PoolStatus::default() });
-    after.status = Some(KVClusterStatus { pools: pools.into(), ..KVClusterStatus::default() });
-    before.status.clone_from(&after.status);
-    assert_eq!(cluster_errors(&after, Some(&before)), "", "only the other pool has volumes");
+    after.spec.pools[0].storage.storage_class_name = Some("fast".to_owned());
+    after.spec.pools[0].storage.volume_attributes_class_name = Some("gold".to_owned());
+    after.spec.pools[0].zone = Some("zone-1".to_owned());
+    assert_eq!(cluster_errors(&after, Some(&before)), "");
+    assert_eq!(cluster_errors(&before, Some(&after)), "");
 }
 
 #[test]

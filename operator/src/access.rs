@@ -45,7 +45,7 @@ pub const RUN: &[Rule] = &[
     rule("", "secrets", &["get", "create", "patch"], Scope::Watched),
     rule("", "namespaces", &["get"], Scope::Watched),
     rule("apps", "statefulsets", MANAGE_AND_DELETE, Scope::Watched),
-    // Pods are created only in dry runs.
+    // The operator creates only preflight pods, and those of nodes in dry runs.
     rule("", "pods", MANAGE_AND_DELETE, Scope::Watched),
     rule("", "pods/status", &["patch"], Scope::Watched),
     rule("", "persistentvolumeclaims", MANAGE_AND_DELETE, Scope::Watched),
@@ -53,6 +53,7 @@ pub const RUN: &[Rule] = &[
     rule("", "configmaps", MANAGE_AND_DELETE, Scope::Watched),
     rule("", "serviceaccounts", MANAGE, Scope::Watched),
     rule("policy", "poddisruptionbudgets", MANAGE_AND_DELETE, Scope::Watched),
+    rule("policy", "poddisruptionbudgets/status", &["patch"], Scope::Watched),
     rule("networking.k8s.io", "networkpolicies", MANAGE_AND_DELETE, Scope::Watched),
     rule("monitoring.coreos.com", "servicemonitors", &["get", "create", "patch", "delete"], Scope::Watched),
     rule("", "events", &["get", "list", "create", "patch"], Scope::Watched),

@@ -3699,7 +3699,7 @@ spec:
                           type: string
                         size:
                           default: 10Gi
-                          description: The size of each volume. Smaller volumes grow if the storage class allows volume expansion. Larger ones keep their size, because volumes cannot shrink.
+                          description: The size of each volume. Smaller volumes grow if the storage class allows volume expansion. If the size is lowered and holds the data, the nodes are replaced by ones with smaller volumes.
                           maxLength: 17
                           pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
                           type: string
@@ -3707,7 +3707,12 @@ spec:
                           - message: the size must be greater than 0
                             rule: quantity(self).isGreaterThan(quantity('0'))
                         storageClassName:
-                          description: 'The StorageClass of the volumes. Cannot change once the pool has volumes. Default: the default class of the Kubernetes cluster.'
+                          description: 'The StorageClass of the volumes. After a change, the nodes are replaced by ones with the new class. Default: the default class of the Kubernetes cluster.'
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        volumeAttributesClassName:
+                          description: The VolumeAttributesClass of the volumes, which sets their IOPS or throughput. Existing volumes are modified in place. If it is removed, their nodes are replaced. It needs Kubernetes 1.34.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -3760,7 +3765,7 @@ spec:
                       - mountPath
                       x-kubernetes-list-type: map
                     zone:
-                      description: 'The zone of all nodes of the pool: the label topology.kubernetes.io/zone of the machines. Cannot change once the pool has volumes. Default: the nodes are spread over all zones.'
+                      description: 'The zone of all nodes of the pool: the label topology.kubernetes.io/zone of the machines. After a change, nodes whose volumes cannot follow are replaced. Default: the nodes are spread over all zones.'
                       maxLength: 63
                       minLength: 1
                       pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
@@ -4321,13 +4326,6 @@ spec:
                       maximum: 2147483647.0
                       minimum: -2147483647.0
                       type: integer
-                    volumes:
-                      default: 0
-                      description: The number of existing volumes. Without any, the zone and the storage class can change.
-                      format: int32
-                      maximum: 2147483647.0
-                      minimum: -2147483647.0
-                      type: integer
                   required:
                   - declared
                   - name
@@ -4376,26 +4374,19 @@ spec:
               rolledBack:
                 description: The last change that was rolled back, because a node did not become ready with it.
                 properties:
-                  generation:
-                    description: The generation of the spec that was rolled back.
-                    format: int64
-                    maximum: 9007199254740992.0
-                    minimum: -9007199254740992.0
-                    type: integer
-                  inputsHash:
-                    description: The hash of its inputs.
-                    type: string
                   message:
                     description: Why the pod did not become ready, with its last log lines if it crashed.
                     type: string
                   pod:
                     description: The pod that was rejected or did not become ready. It was restarted with the last good template.
                     type: string
+                  pool:
+                    description: The pool whose change was rolled back.
+                    type: string
                 required:
-                - generation
-                - inputsHash
                 - message
                 - pod
+                - pool
                 type: object
               selector:
                 description: The label selector for the pods of these pools. Autoscalers read their metrics.
@@ -4423,10 +4414,6 @@ spec:
           rule: self.spec.pools.all(p, size(self.metadata.name) + size(p.name) <= 45)
         - message: 'the name of a cluster must not end with -nodes: that suffix is reserved for the Service of its nodes'
           rule: '!self.metadata.name.endsWith(''-nodes'')'
-        - message: 'the zone of a pool cannot change once it has volumes, because they cannot move: add a pool for the new zone, and remove this one when the new pool is ready'
-          rule: '!has(self.status) || !has(self.status.pools) || self.spec.pools.all(p, oldSelf.spec.pools.all(o, o.name != p.name || (has(p.zone) == has(o.zone) && (!has(p.zone) || p.zone == o.zone))) || !self.status.pools.exists(s, s.name == p.name && has(s.volumes) && s.volumes > 0))'
-        - message: 'the storage class of a pool cannot change once it has volumes: add a pool with the new class, and remove this one when the new pool is ready'
-          rule: '!has(self.status) || !has(self.status.pools) || self.spec.pools.all(p, oldSelf.spec.pools.all(o, o.name != p.name || (has(p.storage.storageClassName) == has(o.storage.storageClassName) && (!has(p.storage.storageClassName) || p.storage.storageClassName == o.storage.storageClassName))) || !self.status.pools.exists(s, s.name == p.name && has(s.volumes) && s.volumes > 0))'
     served: true
     storage: true
     subresources:

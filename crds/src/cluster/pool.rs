@@ -28,7 +28,8 @@ pub struct Pool {
     #[schemars(range(min = 0, max = 100))]
     pub replicas: Option<i32>,
     /// The zone of all nodes of the pool: the label topology.kubernetes.io/zone of the machines.
-    /// Cannot change once the pool has volumes. Default: the nodes are spread over all zones.
+    /// After a change, nodes whose volumes cannot follow are replaced. Default: the nodes are spread
+    /// over all zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"), length(min = 1, max = 63))]
     pub zone: Option<String>,
@@ -117,7 +118,7 @@ impl Pool {
 ]))]
 pub struct Storage {
     /// The size of each volume. Smaller volumes grow if the storage class allows volume expansion.
-    /// Larger ones keep their size, because volumes cannot shrink.
+    /// If the size is lowered and holds the data, the nodes are replaced by ones with smaller volumes.
     #[serde(default = "size")]
     #[schemars(extend("x-kubernetes-validations" = [{
         "rule": "quantity(self).isGreaterThan(quantity('0'))",
@@ -129,16 +130,21 @@ pub struct Storage {
     /// expansion. Default: volumes only grow with size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_size: Option<ByteQuantity>,
-    /// The StorageClass of the volumes. Cannot change once the pool has volumes. Default: the default
-    /// class of the Kubernetes cluster.
+    /// The StorageClass of the volumes. After a change, the nodes are replaced by ones with the new
+    /// class. Default: the default class of the Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
+    /// The VolumeAttributesClass of the volumes, which sets their IOPS or throughput. Existing volumes
+    /// are modified in place. If it is removed, their nodes are replaced. It needs Kubernetes 1.34.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub volume_attributes_class_name: Option<String>,
 }
 
 impl Default for Storage {
     fn default() -> Self {
-        Self { size: size(), max_size: None, storage_class_name: None }
+        Self { size: size(), max_size: None, storage_class_name: None, volume_attributes_class_name: None }
     }
 }
 

@@ -119,9 +119,6 @@ pub struct PoolStatus {
     pub ready: i32,
     /// The number of nodes that run with the current spec.
     pub updated: i32,
-    /// The number of existing volumes. Without any, the zone and the storage class can change.
-    #[serde(default)]
-    pub volumes: i32,
 }
 
 /// The status of a node.
@@ -270,10 +267,8 @@ pub struct ProposedPlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolledBack {
-    /// The generation of the spec that was rolled back.
-    pub generation: i64,
-    /// The hash of its inputs.
-    pub inputs_hash: String,
+    /// The pool whose change was rolled back.
+    pub pool: String,
     /// The pod that was rejected or did not become ready. It was restarted with the last good template.
     pub pod: String,
     /// Why the pod did not become ready, with its last log lines if it crashed.

@@ -216,6 +216,16 @@ impl Stage {
         .await
     }
 
+    /// Waits until the disruption budget of a cluster allows this many evictions.
+    pub async fn await_allowed_evictions(&self, name: &str, pods: i32) -> anyhow::Result<()> {
+        self.await_check(&format!("{pods} pods may be evicted"), name, |budget: &PodDisruptionBudget| {
+            let allowed = budget.status.as_ref().map(|status| status.disruptions_allowed);
+            ensure!(allowed == Some(pods), "the budget allows {allowed:?}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Waits until the status says that a cluster survives this loss, and its condition agrees.
     pub async fn await_survives(&self, name: &str, expected: Survives) -> anyhow::Result<()> {
         let is_tolerant = if expected == Survives::Nothing { "False" } else { "True" };

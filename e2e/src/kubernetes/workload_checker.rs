@@ -50,6 +50,33 @@ impl WorkloadChecker {
         self.request(Method::GET, "cluster", Vec::new(), REQUEST_TIMEOUT).await
     }
 
+    /// Runs an operation, and fails if a partition lacks a replica in the meantime.
+    pub async fn while_fully_replicated(
+        &self,
+        operation: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
+        let watch = async {
+            let mut ticks = tokio::time::interval(Duration::from_millis(100));
+            loop {
+                ticks.tick().await;
+                let cluster = self.cluster().await?;
+                // A removed node starts again without a cluster, and may respond until its pod is deleted.
+                if cluster.cluster.is_empty() {
+                    continue;
+                }
+                // The count in the status would not do: a new leader reports its followers as late at first.
+                let is_alive = |id: &String| cluster.nodes.iter().any(|node| node.id == *id && node.alive);
+                let mut replicas = cluster.partitions.iter().map(|partition| &partition.nodes);
+                let is_complete = replicas.all(|nodes| nodes.len() >= 3 && nodes.iter().all(is_alive));
+                ensure!(is_complete, "replicas are missing: {cluster:?}");
+            }
+        };
+        tokio::select! {
+            result = operation => result,
+            result = watch => result,
+        }
+    }
+
     /// The number of replicas that the planner would move until the cluster is balanced, starting
     /// from its current state.
     pub async fn planned_moves(&self) -> anyhow::Result<usize> {

@@ -26,7 +26,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     reverted_size(stage).await?;
     impossible_pool(stage).await?;
     pod_template(stage).await?;
-    bad_image(stage).await?;
+    missing_image(stage).await?;
+    failing_change(stage).await?;
     // Two of three nodes were unavailable for a moment, so requests may have failed, but no result
     // may be wrong.
     let verdict = checker.finish().await?;
@@ -92,7 +93,10 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     orders.spec.pools.first_mut().context("no pool")?.replicas = Some(0);
     let refused = stage.declare(&orders).await;
     let why = refused.err().map(|error| format!("{error:#}")).unwrap_or_default();
-    ensure!(why.contains("quorum"), "a cluster without nodes is accepted, or rejected with {why:?}");
+    ensure!(
+        why.contains("between 1 and 100 nodes"),
+        "a cluster without nodes is accepted, or rejected with {why:?}"
+    );
 
     // Fewer nodes than replicas: the spec is stored, but not applied.
     orders.spec.pools.first_mut().context("no pool")?.replicas = Some(2);
@@ -205,14 +209,29 @@ async fn pod_template(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A bad image affects only one pod, which then gets the old image back. So does a healthy pod that
-/// is recreated.
-async fn bad_image(stage: &Stage) -> anyhow::Result<()> {
+/// A missing image stops no pod.
+async fn missing_image(stage: &Stage) -> anyhow::Result<()> {
     let before = stage.pod_uids("orders").await?;
     let mut orders = samples::with_update_timeout(samples::cluster("orders", 3), "12s");
     orders.spec.image = Some(stage.kube.image("trilith-node", "there-is-none"));
     stage.declare(&orders).await?;
-    let why = ("Degraded", "True", "RolledBack", "there-is-none");
+    stage.await_reason::<KVCluster>("orders", ("Stalled", "True", "PodFailing", "there-is-none")).await?;
+    ensure!(stage.pod_uids("orders").await? == before, "a missing image has stopped a pod");
+    stage.log("a missing image is reported, and has stopped no pod");
+    Ok(())
+}
+
+/// A change that only fails in the pod of a node affects one pod, which then gets the old template back. So does a
+/// healthy pod that is recreated.
+async fn failing_change(stage: &Stage) -> anyhow::Result<()> {
+    let before = stage.pod_uids("orders").await?;
+    let mut orders = samples::with_update_timeout(samples::cluster("orders", 3), "20s");
+    let image = stage.kube.image("trilith-node", "next");
+    let failing = json!([{ "name": "prepare", "image": image, "args": ["--no-such-option"] }]);
+    orders.spec.pools[0].pod_template.spec.init_containers = serde_json::from_value(failing)?;
+    orders.spec.image = Some(image);
+    stage.declare(&orders).await?;
+    let why = ("Degraded", "True", "RolledBack", "container prepare: it exited with status");
     stage.await_reason::<KVCluster>("orders", why).await?;
     stage.await_event("orders", "RollBackTemplate").await?;
     let all_are_ready = until_every("all pods are ready again", POLL_INTERVAL, async || {
@@ -223,8 +242,8 @@ async fn bad_image(stage: &Stage) -> anyhow::Result<()> {
     });
     let now = all_are_ready.await?;
     let replaced = now.iter().filter(|pod| before.get(&pod.name_any()) != pod.metadata.uid.as_ref()).count();
-    ensure!(replaced == 1, "a bad image replaced {replaced} pods");
-    stage.log("a bad image replaced one pod, which got the old image back");
+    ensure!(replaced == 1, "the change replaced {replaced} pods");
+    stage.log("a failing change replaced one pod, which got the old template back");
 
     let healthy = now.first().context("there is no pod")?;
     let client = &stage.kube.client;
@@ -243,6 +262,6 @@ async fn bad_image(stage: &Stage) -> anyhow::Result<()> {
     orders.spec.image = Some(stage.kube.image("trilith-node", "next"));
     stage.declare(&orders).await?;
     stage.await_settled("orders").await?;
-    stage.log("a corrected image was rolled out");
+    stage.log("the corrected change was rolled out");
     Ok(())
 }

@@ -14,6 +14,8 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 /// The status of the cluster and of its table contains changing metrics, which are updated once a
 /// minute.
 const MAX_IDLE_WRITES: u64 = 2;
+/// The hold on evictions is renewed once a minute, so twice within a measured one at most.
+const MAX_RENEWALS: u64 = 2;
 const TABLES: usize = 200;
 /// Half of the chart's limit of 256 MiB.
 const MAX_MEMORY_BYTES: u64 = 128 << 20;
@@ -27,7 +29,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // The last writes after a new table and a new cluster.
     stage.await_min_available("orders", 2).await?;
     let is_recorded = |set: &StatefulSet| {
-        ensure!(set.annotations().contains_key("kv.trilith.dev/good-template"), "it is not recorded yet");
+        let update = set.annotations().get("kv.trilith.dev/update");
+        ensure!(update.is_some_and(|update| update.contains("goodTemplate")), "it is not recorded yet");
         Ok(())
     };
     for set in stage.stateful_sets("orders").await? {
@@ -46,7 +49,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     two_hundred_tables(stage).await
 }
 
-/// An idle operator writes only its Lease.
+/// An idle operator writes only its Lease, metrics in the status, and the hold on evictions.
 async fn idle(stage: &mut Stage) -> anyhow::Result<()> {
     let kube = stage.kube.clone();
     let before = kube.operator_requests().await?;
@@ -63,7 +66,7 @@ async fn idle(stage: &mut Stage) -> anyhow::Result<()> {
     );
     // The Lease is renewed with PUT. The operator makes all other writes with these verbs.
     let writes: u64 = ["POST", "PATCH", "DELETE"].iter().filter_map(|verb| since.get(*verb)).sum();
-    ensure!(writes <= MAX_IDLE_WRITES, "the operator wrote {writes} times in an idle minute");
+    ensure!(writes <= MAX_IDLE_WRITES + MAX_RENEWALS, "the operator wrote {writes} times in an idle minute");
     let resources = written_after.saturating_sub(written_before);
     ensure!(
         resources <= MAX_IDLE_WRITES,

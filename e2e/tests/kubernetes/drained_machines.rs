@@ -1,6 +1,6 @@
 //! Scenario 30. All three machines of a cluster are replaced with `kubectl drain`, one after the other. The
 //! volumes are bound to their machines, and the free machines have kept claims from a scale-down. No request
-//! may fail, and all replicas must return without a command to Trilith.
+//! may fail, and no partition may ever lack a replica.
 
 use std::time::{Duration, Instant};
 
@@ -29,14 +29,18 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let machines: Vec<String> = old_pods.iter().map(pods::machine).collect::<Result<_, _>>()?;
     let [first, second, third] = machines.as_slice() else { bail!("the pods run on {machines:?}") };
     let began = Instant::now();
-    // Only the disruption budget makes a drain wait for the one before it.
-    drain(stage, first).await?;
-    drain(stage, second).await?;
-    // No machine is free for the third node. The first one stands for a new machine, once its node is gone.
-    stage.await_gone::<StatefulSet>(pods::stateful_set(&old_pods[0].name_any())?).await?;
-    stage.kubectl(&format!("cordon {third}")).await?;
-    stage.kubectl(&format!("uncordon {first}")).await?;
-    drain(stage, third).await?;
+    stage.await_allowed_evictions("orders", 0).await?;
+    let drains = async {
+        // Only the disruption budget makes a drain wait until the replicas have moved.
+        drain(stage, first).await?;
+        drain(stage, second).await?;
+        // No machine is free for the third node. The first one stands for a new machine.
+        stage.await_gone::<StatefulSet>(pods::stateful_set(&old_pods[0].name_any())?).await?;
+        stage.kubectl(&format!("cordon {third}")).await?;
+        stage.kubectl(&format!("uncordon {first}")).await?;
+        drain(stage, third).await
+    };
+    checker.while_fully_replicated(drains).await?;
 
     await_three_nodes(stage, &checker, &old_sets).await?;
     stage.record_since("three machines replaced after", began);
@@ -56,7 +60,7 @@ fn orders(nodes: i32) -> KVCluster {
 }
 
 /// Evicts only storage pods, because the operator and the workload checker are pinned to their machine.
-async fn drain(stage: &Stage, machine: &str) -> anyhow::Result<()> {
+pub async fn drain(stage: &Stage, machine: &str) -> anyhow::Result<()> {
     stage.kubectl(&format!("drain {machine} --pod-selector=app.kubernetes.io/component=storage")).await?;
     stage.log(format_args!("{machine} is drained"));
     Ok(())

@@ -1,5 +1,5 @@
 //! Scenario 18. One machine of a cluster with three nodes fails, and the volumes are bound to their
-//! machines. No other pod may be evicted. The status asks for a machine. Once there is one, a new node
+//! machines. No other pod may be evicted. The status quotes the scheduler. Once there is a machine, a new node
 //! takes over the replicas, and the cluster is complete without the lost machine.
 
 use std::time::{Duration, Instant};
@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use crds::KVCluster;
 use e2e::kubernetes::machines::{self, MachineResult};
-use e2e::kubernetes::{Stage, samples};
+use e2e::kubernetes::{Stage, pods, samples};
 use e2e::limit;
+use k8s_openapi::api::core::v1::Pod;
 
 use crate::lost_machine::{await_rebuilt, choose_node};
 
@@ -30,13 +31,20 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     );
     let killed = Instant::now();
     stage.log(format_args!("{machine} was killed, with {}", lost.name));
-    stage.await_min_available("orders", 3).await?;
+    stage
+        .await_check("the dead pod is not ready", &lost.name, |pod: &Pod| {
+            ensure!(!pods::is_ready(pod), "it is ready");
+            Ok(())
+        })
+        .await?;
+    stage.await_allowed_evictions("orders", 0).await?;
     limit::check("the update of the budget", killed.elapsed(), MAX_BUDGET_DELAY)?;
     ensure!(stage.kube.is_machine_ready(&machine).await?, "Kubernetes noticed the dead machine first");
     stage.record("budget follows a dead machine after", format!("{} ms", killed.elapsed().as_millis()));
 
-    stage.await_reason::<KVCluster>("orders", ("Stalled", "True", "Blocked", "add a machine")).await?;
-    stage.log("the status asks for a machine");
+    let why = ("Reconciling", "True", "PodPending", "node(s) were unschedulable");
+    stage.await_reason::<KVCluster>("orders", why).await?;
+    stage.log("the status quotes the scheduler");
     stage.kube.uncordon_all().await?;
     let added = Instant::now();
     await_rebuilt(&checker, &lost).await?;

@@ -7,18 +7,22 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaimVolumeSource, Pod, Volume};
-use kube::api::{ListParams, PostParams};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, Pod, Volume};
+use kube::api::PostParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt};
 
 use super::intent::Intent;
+use super::machines;
 use super::objects::placement::POD_NAME;
+use super::objects::pod::HOST;
+use super::objects::preflight::{Surroundings, preflight};
 use super::objects::{claim, names};
-use super::observe::ClusterState;
-use super::observed::{MissingPod, NewPod, POD_CREATION_SECONDS, Seat, Set};
-use super::plan::{Plan, Template, claim_size, new_pods, plan};
-use super::stateful_sets::{self, PoolSource, TemplateNote};
+use super::observe::{ClusterState, events};
+use super::observed::{MissingPod, NewPod, POD_CREATION_SECONDS, PreflightPlace, Seat, Set};
+use super::plan::{Plan, Step, Template, claim_size, declared_volume, new_pods, plan};
+use super::stateful_sets::{self, PoolSource};
+use super::update::TemplateNote;
 use super::validate::ValidCluster;
 use crate::context::Context;
 use crate::runtime::objects::{self, MANAGER, ManagedObject};
@@ -40,6 +44,11 @@ pub async fn plan_with_dry_runs(
     let mut asked = BTreeSet::new();
     loop {
         let plan = plan(intent, &found.observed);
+        if let Some((place, why)) = rejected_preflight(context, cluster, found, &plan).await {
+            tracing::info!(cluster = cluster.name, why, "a preflight pod is rejected");
+            found.observed.rejected_preflights.insert(place, why);
+            continue;
+        }
         let known = found.observed.rejections.len();
         for new in new_pods(intent, &found.observed, &plan) {
             if asked.insert(new.clone())
@@ -54,6 +63,50 @@ pub async fn plan_with_dry_runs(
     }
 }
 
+/// Why the API server rejects the preflight pod of a plan, for example because a quota has no room for it.
+async fn rejected_preflight(
+    context: &Context,
+    cluster: &ValidCluster,
+    found: &ClusterState,
+    plan: &Plan,
+) -> Option<(PreflightPlace, String)> {
+    let (seat, place) = plan.steps.iter().find_map(|step| match step {
+        Step::CreatePreflight { seat, place, .. } => Some((seat, *place)),
+        _ => None,
+    })?;
+    let pod = preflight_pod(context, cluster, found, seat, place)?;
+    let api: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
+    match api.create(&params, &pod).await.err()? {
+        kube::Error::Api(status) if status.code == 409 => None,
+        error => objects::is_rejection(&error).then(|| (place, objects::api_error_message(&error))),
+    }
+}
+
+/// The preflight pod for a node. None: its pod or its pool no longer exists.
+pub fn preflight_pod(
+    context: &Context,
+    cluster: &ValidCluster,
+    found: &ClusterState,
+    seat: &Seat,
+    place: PreflightPlace,
+) -> Option<Pod> {
+    let caches = &context.caches;
+    let name = |of: fn(&str, &str, u32) -> String| of(&cluster.name, &seat.pool, seat.ordinal);
+    let present = caches.pods.get(&ObjectRef::new(&name(names::pod)).within(&cluster.namespace))?;
+    let present = present.spec.as_ref()?;
+    let claim = caches.claims.get(&ObjectRef::new(&name(names::claim)).within(&cluster.namespace));
+    let machine = present.node_name.as_ref().and_then(|name| caches.machines.get(&ObjectRef::new(name)));
+    let node = Surroundings {
+        seat,
+        present,
+        host: machine.as_ref().and_then(|machine| machine.labels().get(HOST)).or(present.node_name.as_ref()),
+        volume_affinity: claim.and_then(|claim| machines::affinity(&caches.volumes, &claim)),
+        has_zones: found.observed.has_zones(),
+    };
+    Some(preflight(cluster, cluster.pool(&seat.pool)?, place, &node))
+}
+
 /// Finds out why `StatefulSets` have not created their overdue pods.
 async fn read_create_errors(context: &Context, cluster: &ValidCluster, found: &mut ClusterState) {
     for (seat, set) in &found.sets {
@@ -64,7 +117,7 @@ async fn read_create_errors(context: &Context, cluster: &ValidCluster, found: &m
         // While the controller of Kubernetes does not run, a missing pod says nothing about its template.
         let is_seen =
             set.status.as_ref().and_then(|status| status.observed_generation) == set.metadata.generation;
-        let has_retried = is_seen && observed.retried_at.is_some_and(|at| at >= missing.since);
+        let has_retried = is_seen && observed.update.retried_at.is_some_and(|at| at >= missing.since);
         let error = error_in_events(context, cluster, set, &missing).await;
         observed.create_error = error.or_else(|| has_retried.then(|| UNKNOWN_ERROR.to_owned()));
     }
@@ -78,21 +131,10 @@ async fn error_in_events(
     set: &StatefulSet,
     missing: &MissingPod,
 ) -> Option<String> {
-    let api: Api<Event> = Api::namespaced(context.client.clone(), &cluster.namespace);
     let fields = format!("involvedObject.uid={},reason=FailedCreate", set.uid()?);
-    let events = api.list(&ListParams::default().fields(&fields)).await;
-    let events =
-        events.inspect_err(|error| tracing::warn!(%error, "cannot read the Events of a StatefulSet"));
-    let name = names::pod(&cluster.name, &missing.seat.pool, missing.seat.ordinal);
-    let errors = events.ok()?.items.into_iter().filter_map(|event| {
-        let (subject, error) = event.message.as_ref()?.split_once("failed error: ")?;
-        let at = event.last_timestamp.as_ref()?.0.as_second();
-        // The operator notices a missing pod some time after the first failure.
-        let is_current =
-            at >= missing.since - POD_CREATION_SECONDS && subject.split(' ').any(|word| word == name);
-        is_current.then(|| (at, error.to_owned()))
-    });
-    errors.max().map(|(_, error)| error)
+    // The operator notices a missing pod some time after the first failure.
+    let since = missing.since - POD_CREATION_SECONDS;
+    events::last_message(&context.client, &cluster.namespace, &fields, since).await
 }
 
 /// Why the API server would reject a pod. Any error counts, so that no pod is deleted without an answer.
@@ -124,7 +166,8 @@ async fn rejection(
         stateful_sets::build(source, seat.ordinal, &Set { replicas: 1, ..Set::default() }, present)?;
     if found.observed.claim(seat).is_none() {
         let size = claim_size(declared, &found.observed);
-        let claim = claim::claim(cluster, pool, seat.ordinal, cluster_id, size, false);
+        let volume = declared_volume(declared, &found.observed);
+        let claim = claim::claim(cluster, pool, seat.ordinal, cluster_id, size, &volume, false);
         if let Err(why) = dry_run(context, cluster, &claim).await {
             return Some(why);
         }

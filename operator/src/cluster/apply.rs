@@ -20,12 +20,13 @@ use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
 
+use super::admission::preflight_pod;
 use super::annotations::DRAINED_NODE;
 use super::objects::{claim, labels};
 use super::observe::ClusterState;
-use super::observed::{Identity, Seat, Set};
+use super::observed::{DeclaredVolume, Identity, PreflightPlace, Seat, Set};
 use super::plan::{Plan, Step};
-use super::stateful_sets::TemplateNote;
+use super::update::TemplateNote;
 use super::validate::ValidCluster;
 use crate::context::Context;
 use crate::dataplane::{Connection, stable_message};
@@ -177,7 +178,9 @@ impl Executor<'_> {
 
     async fn execute_step(&self, step: &Step) -> StepResult {
         match step {
-            Step::CreateClaim { seat, size, first, .. } => self.create_claim(seat, *size, *first).await,
+            Step::CreateClaim { seat, size, declared, first, .. } => {
+                self.create_claim(seat, *size, declared, *first).await
+            }
             Step::MarkClaim { claim } => self.label_claim(claim, FIRST_CLAIM, "true").await,
             Step::LabelClaim { claim, node } => self.label_claim(claim, NODE_ID, &node.to_string()).await,
             Step::MarkDrained { claim, node } => {
@@ -189,9 +192,13 @@ impl Executor<'_> {
             Step::MarkRemoved { claim, node } => {
                 self.label_claim(claim, REMOVED_NODE, &node.to_string()).await
             }
-            Step::GrowClaim { claim, to, .. } => {
+            Step::GrowClaim { claim, to, declared, .. } => {
                 let requests = json!({ "storage": ByteQuantity::from(*to) });
-                self.patch_claim(claim, &json!({ "spec": { "resources": { "requests": requests } } })).await
+                self.change_volume(claim, declared, json!({ "resources": { "requests": requests } })).await
+            }
+            Step::ModifyClaim { claim, declared } => {
+                let spec = json!({ "volumeAttributesClassName": declared.attributes_class });
+                self.change_volume(claim, declared, spec).await
             }
             Step::DeleteClaim { seat, claim, uid, node, unchecked } => {
                 if !unchecked {
@@ -200,26 +207,30 @@ impl Executor<'_> {
                 self.delete::<PersistentVolumeClaim>(claim, uid, false).await
             }
             Step::DeletePendingClaim { claim, uid } => self.delete_pending_claim(claim, uid).await,
-            Step::CreateStatefulSet { seat, placement, .. } => {
-                let own = Set { replicas: 1, placement: placement.clone(), restarted_at: None };
-                self.change_set(seat, |set| *set = own).await
+            Step::CreateStatefulSet { seat, own, .. } => {
+                self.change_set(seat, |set| *set = Set { replicas: 1, own: own.clone(), ..Set::default() })
+                    .await
             }
-            Step::ScaleStatefulSet { seat, to, .. } => self.change_set(seat, |set| set.replicas = *to).await,
-            Step::ClearPlacement { seat, .. } => self.change_set(seat, |set| set.placement = None).await,
-            Step::SwitchTemplate { pool, to } => {
-                self.change_pool(pool, &TemplateNote::Tried(to.clone())).await
+            Step::ScaleStatefulSet { seat, to, .. } => {
+                if *to == 0 {
+                    self.check_claim_stays(seat).await?;
+                }
+                self.change_set(seat, |set| set.replicas = *to).await
             }
-            Step::RollBackTemplate { pool, failed, .. } => {
-                self.change_pool(pool, &TemplateNote::Failed(failed.clone())).await
+            Step::ClearPlacement { seat, .. } => self.change_set(seat, |set| set.own.placement = None).await,
+            Step::KeepTemplate { seat, inputs, .. } => {
+                self.change_set(seat, |set| set.own.kept_inputs.clone_from(inputs)).await
             }
-            Step::RecordGoodTemplate { pool, inputs, cluster_version } => {
-                let note = TemplateNote::Good { inputs: inputs.clone(), cluster_version: *cluster_version };
-                self.change_pool(pool, &note).await
-            }
-            Step::ForgetGoodTemplate { pool } => self.change_pool(pool, &TemplateNote::NotGood).await,
-            Step::RetryPods { pool } => {
-                self.change_pool(pool, &TemplateNote::Retried(self.found.observed.now)).await
-            }
+            Step::CreatePreflight { seat, place, .. } => self.create_preflight(seat, *place).await,
+            Step::DeletePreflight { pod, uid } => self.delete::<Pod>(pod, uid, true).await,
+            Step::SwitchTemplate { .. }
+            | Step::RollBackTemplate { .. }
+            | Step::RecordGoodTemplate { .. }
+            | Step::ForgetGoodTemplate { .. }
+            | Step::RetryPods { .. } => match step.template_note(self.found.observed.now) {
+                Some((pool, note)) => self.change_pool(pool, &note).await,
+                None => Ok(()),
+            },
             Step::DeleteStatefulSet { seat, unchecked, .. } => {
                 if !unchecked {
                     self.check_seat_unused(seat).await?;
@@ -307,9 +318,15 @@ impl Executor<'_> {
         }
     }
 
-    async fn create_claim(&self, seat: &Seat, size: u64, first: bool) -> StepResult {
+    async fn create_claim(
+        &self,
+        seat: &Seat,
+        size: u64,
+        declared: &DeclaredVolume,
+        first: bool,
+    ) -> StepResult {
         let Some((cluster, pool)) = self.pool(&seat.pool) else { return Ok(()) };
-        let claim = claim::claim(cluster, pool, seat.ordinal, self.found.cluster_id, size, first);
+        let claim = claim::claim(cluster, pool, seat.ordinal, self.found.cluster_id, size, declared, first);
         let api: Api<PersistentVolumeClaim> = self.api();
         let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
         match api.create(&params, &claim).await {
@@ -318,6 +335,28 @@ impl Executor<'_> {
             // tells which.
             Err(kube::Error::Api(status)) if status.code == 409 => self.is_labelled(&claim).await,
             Err(error) => Err(api_server(error)),
+        }
+    }
+
+    async fn change_volume(
+        &self,
+        claim: &str,
+        declared: &DeclaredVolume,
+        spec: serde_json::Value,
+    ) -> StepResult {
+        let metadata = json!({ "annotations": claim::annotations(declared) });
+        self.patch_claim(claim, &json!({ "metadata": metadata, "spec": spec })).await
+    }
+
+    async fn create_preflight(&self, seat: &Seat, place: PreflightPlace) -> StepResult {
+        let pod =
+            self.cluster.and_then(|cluster| preflight_pod(self.context, cluster, self.found, seat, place));
+        let pod = pod.ok_or_else(|| conflict("The pod of the node no longer exists."))?;
+        let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
+        match self.api::<Pod>().create(&params, &pod).await {
+            // It is not in the cache yet.
+            Err(kube::Error::Api(status)) if status.code == 409 => Err(conflict(status.message)),
+            done => done.map(drop).map_err(api_server),
         }
     }
 

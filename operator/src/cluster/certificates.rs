@@ -134,7 +134,8 @@ pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> CertificateSecrets
 pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&ClusterView>) -> Plan {
     let mut last = Plan::default();
     let mut has_written = false;
-    let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
+    let mut pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
+    pods.retain(|pod| names::seat_of_pod(&pass.cluster.name, &pod.name_any()).is_some());
     let services = caches::of_cluster(&pass.context.caches.services, &pass.cluster);
     for round in 0..MAX_ROUNDS {
         let secrets = observe(pass, cluster).await;

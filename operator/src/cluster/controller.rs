@@ -19,7 +19,7 @@ use super::last_valid;
 use super::notes::{DefaultImage, Notes};
 use super::observe::{self, ClusterState};
 use super::owned_objects;
-use super::plan::{Plan, Problem, Restore, Step, plan_deletion, restore_state};
+use super::plan::{Plan, Problem, Restore, Step, plan_deletion, restore_state, timers};
 use super::stateful_sets;
 use super::status::{Facts, Report, deletion_report, invalid_report, metrics_refresh_in, status, tag};
 use super::validate::{InvalidSpec, ValidCluster, validate};
@@ -83,13 +83,18 @@ async fn reconcile_spec(
     let certified = certificates::reconcile(pass, resource, found.observed.data.known()).await;
     let recorded = recorded_image(resource, &found);
     let cluster = match validate(resource, &context.node_image, recorded.as_deref()) {
-        Ok(cluster) => ValidCluster { starts_secure: cluster.starts_secure && !found.is_open(), ..cluster },
+        Ok(cluster) => ValidCluster {
+            starts_secure: cluster.starts_secure && !found.is_open(),
+            hibernate: cluster.hibernate && found.observed.deleted_claims_in_use().next().is_none(),
+            ..cluster
+        },
         Err(error) => {
             report_invalid(resource, context, invalid.unwrap_or(&error), now).await?;
             return Ok(next_reconcile(certified.requeue, &Outcome::default(), false));
         }
     };
     observe::find_missing_secret(&context.client, &cluster, &mut found).await;
+    observe::events::read_warnings(&context.client, &cluster.namespace, &mut found.observed).await;
     if let Some(view) = found.observed.data.known() {
         context.queue_outdated_tables(key, &view.tables);
     }
@@ -143,6 +148,7 @@ fn notes(resource: &KVCluster, cluster: &ValidCluster, intent: &Intent, found: &
         default_image: default_image.or_else(|| found.notes.default_image.clone()),
         restore_hash: intent.restore.as_ref().filter(|_| is_restored).map(|sources| sources.hash.clone()),
         missing_pods: observed.templates.keys().filter_map(|pool| observed.missing_pod(pool)).collect(),
+        timers: timers(intent, observed),
     }
 }
 

@@ -37,7 +37,7 @@ pub struct Intent {
     pub fence: Fence,
     /// Whether the cluster version is raised once every node supports a newer one.
     pub raises_version: bool,
-    /// How unreachable nodes are replaced.
+    /// How nodes are replaced.
     pub repair: RepairIntent,
     /// How replicas and leaders are balanced.
     pub rebalance: RebalanceIntent,
@@ -67,6 +67,7 @@ pub struct PoolIntent {
     pub max_storage: Option<u64>,
     /// The storage class of the claims. None: the default class.
     pub storage_class: Option<String>,
+    pub attributes_class: Option<String>,
     /// Whether the operator spreads the pods. Otherwise, the spec has its own constraints.
     pub is_spread: bool,
 }
@@ -86,12 +87,12 @@ pub struct UpdateIntent {
     pub allow_single_replica: bool,
 }
 
-/// How unreachable nodes are replaced.
+/// How nodes are replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairIntent {
     /// Whether nodes are replaced at all.
     pub enabled: bool,
-    /// How long a node must be unreachable before it is replaced, in seconds.
+    /// How long a node may not serve before it is replaced, in seconds.
     pub delay: u64,
 }
 
@@ -115,6 +116,7 @@ impl From<&ValidCluster> for Intent {
             storage: pool.storage_bytes,
             max_storage: pool.max_storage_bytes,
             storage_class: pool.spec.storage.storage_class_name.clone(),
+            attributes_class: pool.spec.storage.volume_attributes_class_name.clone(),
             is_spread: pool.spec.pod_template.spec.topology_spread_constraints.is_none(),
         });
         let repair = cluster.repair_after;

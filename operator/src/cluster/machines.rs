@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crds::ByteQuantity;
 use crds::cluster::Pool;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim,
@@ -18,21 +17,32 @@ use kube::runtime::reflector::{ObjectRef, Store};
 
 use super::objects::pod::ZONE;
 use super::observed::Machine;
+use super::resources::thousandths;
 use crate::runtime::caches;
 
 /// The annotation of a claim with the machine that the scheduler has chosen. It binds the pod too.
 const SELECTED_MACHINE: &str = "volume.kubernetes.io/selected-node";
 
-/// The prefixes of the taints with which Kubernetes reports conditions. They end without a person.
-const CONDITION_TAINTS: [&str; 2] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/"];
+/// The taints of a machine that is not ready.
+const NOT_READY_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+/// The taints that Karpenter, the Cluster Autoscaler and administrators set before they remove a machine.
+const LEAVING_TAINTS: [&str; 3] =
+    ["karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler", "node.kubernetes.io/out-of-service"];
 
 /// Reads a machine, and which of these pools it can run. The pods are those of the cluster.
 pub fn observe(machine: &Node, pools: &[Pool], pods: &[Arc<Pod>]) -> Machine {
+    let names = |holds: &dyn Fn(&Pool) -> bool| {
+        pools.iter().filter(|pool| holds(pool)).map(|pool| pool.name.clone()).collect()
+    };
+    let is_leaving = is_unschedulable(machine)
+        || repelling_taints(machine).any(|taint| LEAVING_TAINTS.contains(&taint.key.as_str()));
     Machine {
         zone: machine.labels().get(ZONE).cloned().unwrap_or_default(),
         ready: caches::is_ready(machine),
-        cordoned: is_unschedulable(machine) || is_tainted(machine, pools, pods),
-        suits: pools.iter().filter(|pool| suits(machine, pool)).map(|pool| pool.name.clone()).collect(),
+        cordoned: is_leaving || is_tainted(machine, pools, pods),
+        is_leaving,
+        unselected_by: names(&|pool| !selects(pool, machine)),
+        suits: names(&|pool| suits(machine, pool)),
     }
 }
 
@@ -69,7 +79,8 @@ pub fn is_local(volumes: &Store<PersistentVolume>, claim: &PersistentVolumeClaim
     })
 }
 
-fn affinity(volumes: &Store<PersistentVolume>, claim: &PersistentVolumeClaim) -> Option<NodeSelector> {
+/// The machines that the volume of a claim requires. None: it requires none, or is unknown.
+pub fn affinity(volumes: &Store<PersistentVolume>, claim: &PersistentVolumeClaim) -> Option<NodeSelector> {
     let volume = volumes.get(&ObjectRef::new(claim.spec.as_ref()?.volume_name.as_ref()?))?;
     volume.spec.as_ref()?.node_affinity.as_ref()?.required.clone()
 }
@@ -78,15 +89,15 @@ fn is_unschedulable(machine: &Node) -> bool {
     machine.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
-/// Whether a taint keeps all pods of the cluster off a machine, as a cordon does. Karpenter drains a machine in
-/// this way. The tolerations of existing pods count too, because an update may still be rolled back.
+/// Whether a taint keeps all pods of the cluster off a machine, as a cordon does. The tolerations of existing pods
+/// count too, because an update may still be rolled back.
 fn is_tainted(machine: &Node, pools: &[Pool], pods: &[Arc<Pod>]) -> bool {
     let declared = pools.iter().map(|pool| &pool.pod_template.spec);
     let specs = declared.chain(pods.iter().filter_map(|pod| pod.spec.as_ref()));
-    let is_condition = |taint: &Taint| CONDITION_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix));
     let tolerations = specs.flat_map(|spec| spec.tolerations.iter().flatten());
     repelling_taints(machine).any(|taint| {
-        !is_condition(taint) && !tolerations.clone().any(|toleration| tolerates(toleration, taint))
+        !NOT_READY_TAINTS.contains(&taint.key.as_str())
+            && !tolerations.clone().any(|toleration| tolerates(toleration, taint))
     })
 }
 
@@ -96,18 +107,23 @@ fn repelling_taints(machine: &Node) -> impl Iterator<Item = &Taint> {
 }
 
 fn suits(machine: &Node, pool: &Pool) -> bool {
+    let tolerations = || pool.pod_template.spec.tolerations.iter().flatten();
+    !is_unschedulable(machine)
+        && repelling_taints(machine).all(|taint| tolerations().any(|toleration| tolerates(toleration, taint)))
+        && selects(pool, machine)
+        && is_large_enough(machine, pool.resources.requests.as_ref())
+}
+
+/// Whether a machine has the labels that a pool asks for.
+fn selects(pool: &Pool, machine: &Node) -> bool {
     let labels = machine.labels();
     let pod = &pool.pod_template.spec;
     let affinity = pod.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required =
         affinity.and_then(|node| node.required_during_scheduling_ignored_during_execution.as_ref());
-    !is_unschedulable(machine)
-        && repelling_taints(machine)
-            .all(|taint| pod.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint)))
-        && pod.node_selector.iter().flatten().all(|(name, value)| labels.get(name) == Some(value))
+    pod.node_selector.iter().flatten().all(|(name, value)| labels.get(name) == Some(value))
         && pool.zone.as_ref().is_none_or(|zone| labels.get(ZONE) == Some(zone))
         && required.is_none_or(|required| is_selected(machine, required))
-        && is_large_enough(machine, pool.resources.requests.as_ref())
 }
 
 fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
@@ -164,14 +180,6 @@ fn is_large_enough(machine: &Node, requests: Option<&BTreeMap<String, Quantity>>
         let there = allocatable.and_then(|allocatable| thousandths(allocatable.get(name)?));
         thousandths(request).zip(there).is_none_or(|(request, there)| request <= there)
     })
-}
-
-/// A quantity in thousandths. None for notations that are rare in requests, such as `0.5`.
-pub(super) fn thousandths(quantity: &Quantity) -> Option<u64> {
-    match quantity.0.strip_suffix('m') {
-        Some(number) => number.parse().ok(),
-        None => ByteQuantity::new(&quantity.0).bytes().ok()?.checked_mul(1_000),
-    }
 }
 
 #[cfg(test)]
@@ -237,11 +245,18 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_taint_that_no_pod_tolerates_is_a_cordon() {
+    fn a_taint_that_no_pod_tolerates_is_a_cordon_but_only_some_announce_a_drain() {
         let tainted = |key: &str| machine(&json!({ "taints": [{ "key": key, "effect": "NoSchedule" }] }));
         let pools = [Pool::new("a", 3)];
-        assert!(observe(&tainted("karpenter.sh/disrupted"), &pools, &[]).cordoned);
-        assert!(!observe(&tainted("node.kubernetes.io/memory-pressure"), &pools, &[]).cordoned);
+        for (taint, expected) in [
+            ("karpenter.sh/disrupted", (true, true)),
+            ("node.cilium.io/agent-not-ready", (true, false)),
+            ("node.kubernetes.io/memory-pressure", (true, false)),
+            ("node.kubernetes.io/unreachable", (false, false)),
+        ] {
+            let machine = observe(&tainted(taint), &pools, &[]);
+            assert_eq!((machine.cordoned, machine.is_leaving), expected, "{taint}");
+        }
 
         let spec = json!({ "containers": [], "tolerations": [{ "key": "db", "operator": "Exists" }] });
         let pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();

@@ -11,7 +11,7 @@ use kube::{Api, ResourceExt};
 use serde::{Deserialize, Serialize};
 
 use super::objects::{names, owned_metadata};
-use super::observed::MissingPod;
+use super::observed::{MissingPod, Timers};
 use super::validate::ValidCluster;
 use crate::context::Context;
 use crate::runtime::caches::Caches;
@@ -31,6 +31,7 @@ pub struct Notes {
     pub restore_hash: Option<String>,
     /// The first missing pod of each pool.
     pub missing_pods: Vec<MissingPod>,
+    pub timers: Timers,
 }
 
 /// An image that all nodes have run while the spec named none.

@@ -27,6 +27,7 @@ pub mod network_policy;
 pub mod placement;
 pub mod pod;
 pub mod ports;
+pub mod preflight;
 pub mod service;
 pub mod service_account;
 pub mod service_monitor;

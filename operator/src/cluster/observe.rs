@@ -19,10 +19,9 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kube::{Api, Client, ResourceExt};
 use placement::{ClusterId, NodeId};
 use proto::v1::BackupSource;
+use serde::de::DeserializeOwned;
 
-use super::annotations::{
-    DRAINED_NODE, FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, PLACEMENT, RETRIED_AT,
-};
+use super::annotations::{DECLARED_VOLUME, DRAINED_NODE, NODE};
 use super::machines;
 use super::notes::Notes;
 use super::objects::{
@@ -30,10 +29,10 @@ use super::objects::{
     ports::{GRPC, PEER},
 };
 use super::observed::{
-    Claim, FailedChange, Identity, Machine, ObservedCluster, Pod, PoolTemplate, Predecessor, RecordedStatus,
+    Claim, Identity, Machine, ObservedCluster, Pod, PoolTemplate, Predecessor, Preflight, RecordedStatus,
     RestartRequests, Seat, Set, Volume,
 };
-use super::stateful_sets;
+use super::stateful_sets::{self, StoredUpdate};
 use super::validate::ValidCluster;
 use crate::dataplane::{
     Connection, Connections, DataPlane, NamespacedName, PeerTls, ReportedIdentity, stable_message,
@@ -41,11 +40,15 @@ use crate::dataplane::{
 use crate::runtime::caches::{self, Caches};
 
 mod container;
+pub mod events;
 mod sidecars;
 
 /// A pod younger than this, in seconds, is asked for its identity, since it may not be the node
 /// that its name suggests.
 const IDENTITY_CHECK_SECONDS: i64 = 120;
+
+/// The annotation of the default storage class.
+const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
 /// The maximum number of nodes that are asked for the meta group's view, in parallel.
 const MAX_QUERIED_MEMBERS: usize = 5;
@@ -97,7 +100,10 @@ impl ClusterState {
 pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
     let key = caches::namespaced_name(cluster);
     let own = cluster.metadata.uid.as_deref().and_then(|uid| uid.parse().ok()).unwrap_or_default();
-    let pods = caches::of_cluster(&caches.pods, &key);
+    let mut pods = caches::of_cluster(&caches.pods, &key);
+    let mut preflights: Vec<Preflight> = pods.iter().filter_map(|pod| preflight_of(&key.name, pod)).collect();
+    preflights.sort_by(|one, other| one.pod.name.cmp(&other.pod.name));
+    pods.retain(|pod| names::seat_of_pod(&key.name, &pod.name_any()).is_some());
     let claims = caches::of_cluster(&caches.claims, &key);
     let sets = caches::of_cluster(&caches.sets, &key);
     let machines = caches.machines.state();
@@ -137,6 +143,7 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
     let observed = ObservedCluster {
         now,
         pods,
+        preflights,
         claims,
         sets: sets.iter().map(|(seat, set)| (seat.clone(), set_of(set))).collect(),
         // The first `StatefulSet` of a pool counts: see `stateful_sets`.
@@ -146,6 +153,7 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
         recorded: recorded(status, &notes),
         predecessor: Predecessor::Unknown,
         rejections: BTreeMap::new(),
+        rejected_preflights: BTreeMap::new(),
     };
     ClusterState { observed, sets, hosts, cluster_id, notes, ..ClusterState::default() }
 }
@@ -183,11 +191,7 @@ fn recorded(status: KVClusterStatus, notes: &Notes) -> RecordedStatus {
         cluster_version: status.cluster_version.and_then(|version| u32::try_from(version).ok()),
         members: members.filter_map(|node| Some((node.id?.parse().ok()?, node.name))).collect(),
         unavailable_since,
-        failed_change: status.rolled_back.map(|failed| FailedChange {
-            inputs: failed.inputs_hash,
-            pod: failed.pod,
-            problem: failed.message,
-        }),
+        timers: notes.timers.clone(),
     }
 }
 
@@ -382,6 +386,33 @@ fn cluster_id(claims: &[Claim]) -> Option<ClusterId> {
 /// Converts a pod for planning. None if it does not belong to the cluster.
 pub(super) fn pod_of(cluster: &str, pod: &core::Pod) -> Option<Pod> {
     let pool = pod.labels().get(POOL)?;
+    let seat = names::seat_of_pod(cluster, &pod.name_any()).filter(|seat| seat.pool == *pool)?;
+    Some(pod_at(seat, pod))
+}
+
+fn preflight_of(cluster: &str, pod: &core::Pod) -> Option<Preflight> {
+    let (seat, place) = names::seat_of_preflight(cluster, &pod.name_any())?;
+    let status = pod.status.clone().unwrap_or_default();
+    let was_given_up = status.phase.as_deref() == Some("Failed");
+    let is_gated =
+        pod.spec.as_ref().is_some_and(|spec| spec.scheduling_gates.iter().flatten().next().is_some());
+    let mut observed = pod_at(seat, pod);
+    if was_given_up {
+        observed.problem =
+            [status.reason, status.message].into_iter().flatten().collect::<Vec<_>>().join(": ");
+    } else if observed.machine.is_none() && (is_gated || status.nominated_node_name.is_some()) {
+        // The scheduler has not refused it: it waits for a controller, or for a preemption.
+        observed.problem.clear();
+    }
+    Some(Preflight {
+        pod: observed,
+        place,
+        has_passed: container::read(pod, None).has_completed,
+        was_given_up,
+    })
+}
+
+fn pod_at(seat: Seat, pod: &core::Pod) -> Pod {
     let name = pod.name_any();
     let status = pod.status.as_ref();
     let condition = |name: &str| {
@@ -393,8 +424,8 @@ pub(super) fn pod_of(cluster: &str, pod: &core::Pod) -> Option<Pod> {
     let turned = readiness.and_then(|condition| condition.last_transition_time.as_ref());
     let turned = turned.map_or(0, |time| time.0.as_second());
     let container = container::read(pod, condition("PodScheduled"));
-    Some(Pod {
-        seat: names::seat_of_pod(cluster, &name).filter(|seat| seat.pool == *pool)?,
+    Pod {
+        seat,
         uid: pod.uid().unwrap_or_default(),
         machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         inputs: pod.annotations().get(INPUTS_HASH).cloned().unwrap_or_default(),
@@ -412,10 +443,12 @@ pub(super) fn pod_of(cluster: &str, pod: &core::Pod) -> Option<Pod> {
             none if none.is_empty() => sidecars::problem(pod).unwrap_or_default(),
             problem => problem,
         },
+        lacks_image: container.lacks_image,
+        warning: None,
         deleting: pod.metadata.deletion_timestamp.is_some(),
         identity: Identity::Unknown,
         name,
-    })
+    }
 }
 
 /// The requests for a restart in the annotations of a pod or template.
@@ -461,9 +494,15 @@ fn claim_of(
         // Without the permission to read storage classes, all are unknown.
         missing_class: class.clone().filter(|_| known.is_none() && !classes.is_empty()),
         class,
+        has_default_class: known.is_some_and(|class| {
+            class.annotations().get(DEFAULT_CLASS).is_some_and(|is_default| is_default == "true")
+        }),
+        attributes_class: spec.volume_attributes_class_name.clone().filter(|name| !name.is_empty()),
+        modify_problem: modify_problem(claim),
+        declared: annotation(claim, DECLARED_VOLUME),
         requested: requested.and_then(|size| ByteQuantity::new(&size.0).bytes().ok()).unwrap_or_default(),
         growable: known.map(|class| class.allow_volume_expansion == Some(true)),
-        resize_problem: resize_problem(claim),
+        resize_problem: error_in(claim, &["ControllerResizeError", "NodeResizeError"]).unwrap_or_default(),
         machines: None,
         is_local: false,
         deleting: claim.metadata.deletion_timestamp.is_some(),
@@ -483,14 +522,22 @@ fn is_restored(claim: &core::PersistentVolumeClaim) -> bool {
     has_source || claim.labels().contains_key(NODE_ID) || !claim.labels().contains_key(CLUSTER_ID)
 }
 
-fn resize_problem(claim: &core::PersistentVolumeClaim) -> String {
-    let conditions = claim.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let failed = conditions.and_then(|all| {
-        all.iter().find(|one| {
-            matches!(one.type_.as_str(), "ControllerResizeError" | "NodeResizeError") && one.status == "True"
-        })
-    });
-    failed.map_or_else(String::new, |one| one.message.clone().unwrap_or_else(|| one.type_.clone()))
+/// The message of the first of these conditions that holds.
+fn error_in(claim: &core::PersistentVolumeClaim, conditions: &[&str]) -> Option<String> {
+    let mut all = claim.status.as_ref()?.conditions.as_ref()?.iter();
+    let failed = all.find(|one| conditions.contains(&one.type_.as_str()) && one.status == "True")?;
+    Some(failed.message.clone().unwrap_or_else(|| failed.type_.clone()))
+}
+
+fn modify_problem(claim: &core::PersistentVolumeClaim) -> Option<String> {
+    let change = claim.status.as_ref()?.modify_volume_status.as_ref()?;
+    let status = || format!("its modifyVolumeStatus is {}", change.status);
+    error_in(claim, &["ModifyVolumeError"]).or_else(|| (change.status != "InProgress").then(status))
+}
+
+/// A record of the operator in an annotation, or the empty one.
+fn annotation<T: DeserializeOwned + Default>(object: &impl ResourceExt, name: &str) -> T {
+    object.annotations().get(name).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
 }
 
 pub(super) fn set_of(set: &StatefulSet) -> Set {
@@ -500,26 +547,25 @@ pub(super) fn set_of(set: &StatefulSet) -> Set {
         replicas: spec
             .and_then(|spec| spec.replicas)
             .map_or(0, |replicas| u32::try_from(replicas).unwrap_or(0)),
-        placement: set.annotations().get(PLACEMENT).and_then(|json| serde_json::from_str(json).ok()),
         restarted_at: restart_requests(template).kubectl,
+        created: set.creation_timestamp().map_or(0, |time| time.0.as_second()),
+        own: annotation(set, NODE),
     }
 }
 
 fn template_of(set: &StatefulSet) -> PoolTemplate {
     let spec = set.spec.as_ref();
     let template = spec.and_then(|spec| spec.template.metadata.as_ref()?.annotations.as_ref());
-    let hash = |name: &str| template.and_then(|annotations| annotations.get(name).cloned());
-    let note = |name: &str| set.annotations().get(name).cloned();
+    let StoredUpdate { record, pool_template, .. } = StoredUpdate::of(set);
+    let of_pool =
+        pool_template.as_ref().and_then(|template| template.metadata.as_ref()?.annotations.as_ref());
+    let hash = |name: &str| of_pool.or(template).and_then(|annotations| annotations.get(name).cloned());
     PoolTemplate {
         inputs: hash(INPUTS_HASH).unwrap_or_default(),
         pull: hash(PULL_HASH).unwrap_or_default(),
         restarted_at: restart_requests(template).cluster,
         fenced: fenced(template),
-        good_inputs: note(GOOD_INPUTS),
-        good_cluster_version: note(GOOD_CLUSTER_VERSION).and_then(|version| version.parse().ok()),
-        failed_inputs: note(FAILED_INPUTS),
-        failed_pull: note(FAILED_PULL),
-        retried_at: note(RETRIED_AT).and_then(|seconds| seconds.parse().ok()),
+        update: record,
         create_error: None,
     }
 }

@@ -5,13 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
+use super::update::UpdateRecord;
 use crate::dataplane::{DataPlane, NodeView};
 
-/// The prefix of a pod's problem if its image cannot be pulled.
-pub const IMAGE_PULL_FAILED: &str = "ImagePullBackOff";
-/// The prefix if the image is missing and the pull policy is `Never`.
-const IMAGE_NEVER_PULLED: &str = "ErrImageNeverPull";
 /// How long a `StatefulSet` may take to create a pod, in seconds. A quota still counts the previous pod
 /// for a moment, and a new `ServiceAccount` is not known at once.
 pub const POD_CREATION_SECONDS: i64 = 10;
@@ -29,6 +27,8 @@ pub struct ObservedCluster {
     pub now: i64,
     /// The pods of all pools.
     pub pods: Vec<Pod>,
+    /// The pods that try a change before a node restarts with it.
+    pub preflights: Vec<Preflight>,
     /// The claims of the cluster, including those of an earlier `KVCluster` with the same name.
     pub claims: Vec<Claim>,
     /// The `StatefulSets`. Each has one node.
@@ -46,6 +46,30 @@ pub struct ObservedCluster {
     /// Why the API server would reject pods, or the claims and `StatefulSets` that they still need. It is asked
     /// only about those that the plan depends on.
     pub rejections: BTreeMap<NewPod, String>,
+    /// Why the API server would reject the preflight pods of the plan.
+    pub rejected_preflights: BTreeMap<PreflightPlace, String>,
+}
+
+/// A pod that shows whether the next pod of a node would be scheduled and started.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Preflight {
+    /// Its seat is that of the node.
+    pub pod: Pod,
+    pub place: PreflightPlace,
+    /// Whether its container has run and exited without an error.
+    pub has_passed: bool,
+    /// Whether the kubelet has rejected or evicted it, so that it never runs again.
+    pub was_given_up: bool,
+}
+
+/// Where a preflight pod may run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum PreflightPlace {
+    /// Beside the present pod. It requests only what the next pod needs in addition.
+    #[default]
+    SameMachine,
+    /// On any machine that can mount the volume of the node.
+    AnyMachine,
 }
 
 /// A pod that a `StatefulSet` would create, in place of the one at its seat if there is any.
@@ -95,21 +119,19 @@ pub struct RecordedStatus {
     /// Since when the cluster has not been available, in seconds since 1970; 0 if volumes are
     /// missing. None: it was available.
     pub unavailable_since: Option<i64>,
-    /// The change that was rolled back.
-    pub failed_change: Option<FailedChange>,
     /// The first missing pod of each pool.
     pub missing_pods: Vec<MissingPod>,
+    pub timers: Timers,
 }
 
-/// A change that was rolled back.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FailedChange {
-    /// The hash of its inputs.
-    pub inputs: String,
-    /// The pod that did not become ready with it.
-    pub pod: String,
-    /// The problem of the pod.
-    pub problem: String,
+/// Since when nodes are in a state that only counts if it lasts: seconds since 1970, by node id.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Timers {
+    /// The node neither serves clients nor catches up.
+    pub not_serving: BTreeMap<Uuid, i64>,
+    /// Its machine would not accept its pod again.
+    pub machine_closed: BTreeMap<Uuid, i64>,
 }
 
 /// The stable position of a pod: its pool and its ordinal there. Seats are ordered by pool name,
@@ -160,8 +182,12 @@ pub struct Pod {
     pub running: Option<CurrentRun>,
     /// How long the container ran before its last crash, in seconds, if it is in a crash loop.
     pub crashed_after: Option<i64>,
-    /// The problem that Kubernetes reports, or an empty string.
+    /// The problem that Kubernetes reports in the status of the pod, or an empty string.
     pub problem: String,
+    /// Whether the image cannot be pulled. This excludes invalid image names.
+    pub lacks_image: bool,
+    /// If it is late without such a problem: the last Warning Event about it or its pending claim.
+    pub warning: Option<String>,
     /// Whether it is being deleted.
     pub deleting: bool,
     /// The node in the pod.
@@ -200,6 +226,7 @@ pub enum Identity {
     OtherCluster(ClusterId),
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Claim {
     pub name: String,
@@ -219,6 +246,13 @@ pub struct Claim {
     pub class: Option<String>,
     /// The storage class, if it does not exist.
     pub missing_class: Option<String>,
+    /// Whether the storage class is the default one.
+    pub has_default_class: bool,
+    pub attributes_class: Option<String>,
+    /// Why the volume has not got that attributes class.
+    pub modify_problem: Option<String>,
+    /// It is empty if the operator has not created the claim.
+    pub declared: DeclaredVolume,
     /// Whether the cluster is created on this claim.
     pub first: bool,
     /// The requested size in bytes.
@@ -233,6 +267,17 @@ pub struct Claim {
     pub is_local: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
+}
+
+/// What the spec declared when a claim was created or last changed. Only a change of the spec replaces a volume,
+/// and not a volume that has grown or a new default class.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeclaredVolume {
+    /// The size in bytes.
+    pub size: u64,
+    pub class: Option<String>,
+    pub attributes_class: Option<String>,
 }
 
 /// The state of a claim's volume.
@@ -254,10 +299,23 @@ pub enum Volume {
 pub struct Set {
     /// The requested number of pods: 1, or 0 during hibernation.
     pub replicas: u32,
-    /// Where the pod may run until its node has joined.
-    pub placement: Option<Placement>,
     /// The last request of `kubectl rollout restart`.
     pub restarted_at: Option<String>,
+    /// The creation time, in seconds since 1970.
+    pub created: i64,
+    pub own: NodeRecord,
+}
+
+/// What the operator records in the `StatefulSet` of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NodeRecord {
+    /// Where the pod may run until its node has joined, and those that it replaces are gone.
+    pub placement: Option<Placement>,
+    /// The hash of the earlier template that it keeps, because that of its pool may not run where its volume is.
+    pub kept_inputs: Option<String>,
+    /// How many nodes in a row have failed before this one, without a cause that Kubernetes knows.
+    pub failed_predecessors: u32,
 }
 
 /// Where a new pod may run, in addition to the rules of its pool.
@@ -285,16 +343,7 @@ pub struct PoolTemplate {
     pub restarted_at: Option<String>,
     /// The names of the nodes whose processes do not run.
     pub fenced: BTreeSet<String>,
-    /// The hash of the last template with which all pods of the pool were ready.
-    pub good_inputs: Option<String>,
-    /// The newest cluster version with which these pods were ready.
-    pub good_cluster_version: Option<u32>,
-    /// The hash of a template with which a pod did not become ready in time.
-    pub failed_inputs: Option<String>,
-    /// The hash of the image pull settings of that template.
-    pub failed_pull: Option<String>,
-    /// When the operator last made the `StatefulSets` retry the creation of pods, in seconds since 1970.
-    pub retried_at: Option<i64>,
+    pub update: UpdateRecord,
     /// Why the overdue pod of the pool was not created.
     pub create_error: Option<String>,
 }
@@ -307,6 +356,10 @@ pub struct Machine {
     pub ready: bool,
     /// Whether it accepts no new pods of the cluster, because of a cordon or a taint.
     pub cordoned: bool,
+    /// Whether it is about to be drained: it has a cordon, or the taint of an autoscaler that removes it.
+    pub is_leaving: bool,
+    /// The pools that select other machines, by their labels.
+    pub unselected_by: BTreeSet<String>,
     /// The pools whose pods the machine can run, whether or not other pods leave room for them.
     pub suits: BTreeSet<String>,
 }
@@ -339,26 +392,24 @@ impl Pod {
         self.identity == Identity::NoCluster && !self.deleting
     }
 
-    /// Why the pod did not become ready. Kubernetes reports no problem for a machine whose network is broken.
+    /// Why the pod did not become ready, as far as Kubernetes reports it.
     pub fn failure(&self) -> String {
-        match self.machine.as_ref().filter(|_| self.problem.is_empty()) {
-            Some(machine) => {
-                format!(
-                    "it did not become ready in time; if its logs show no cause, cordon machine {machine}"
-                )
-            }
-            None => self.problem.clone(),
+        if !self.problem.is_empty() {
+            return self.problem.clone();
+        }
+        let place = self.machine.as_ref().map_or_else(
+            || "it was not scheduled in time".to_owned(),
+            |machine| format!("it did not become ready in time on machine {machine}"),
+        );
+        match &self.warning {
+            Some(warning) => format!("{place}: {warning}"),
+            None => format!("{place}, and Kubernetes reports no cause"),
         }
     }
 
     /// Whether the scheduler has found no machine for the pod.
     pub fn is_unschedulable(&self) -> bool {
         self.machine.is_none() && !self.problem.is_empty()
-    }
-
-    /// Whether only the image is missing, so that other pull settings may help.
-    pub fn waits_for_image(&self) -> bool {
-        self.never_ran && is_pull_problem(&self.problem)
     }
 
     /// Whether the container crashes again and again, and has not outlived its last crash: it does
@@ -391,18 +442,6 @@ impl Claim {
     }
 }
 
-impl FailedChange {
-    /// Whether only the image was missing, so that other pull settings may help.
-    pub fn lacked_image(&self) -> bool {
-        is_pull_problem(&self.problem)
-    }
-}
-
-/// Whether an image cannot be pulled. This excludes invalid image names.
-fn is_pull_problem(problem: &str) -> bool {
-    problem.starts_with(IMAGE_PULL_FAILED) || problem.starts_with(IMAGE_NEVER_PULLED)
-}
-
 impl ObservedCluster {
     /// Whether the machine of a pod is not ready.
     pub fn is_on_lost_machine(&self, pod: &Pod) -> bool {
@@ -411,11 +450,62 @@ impl ObservedCluster {
 
     /// Whether the volume of a seat is a disk of a cordoned machine. Its pod cannot restart.
     pub fn is_bound_to_cordoned_machine(&self, seat: &Seat) -> bool {
-        let local = self.claim(seat).filter(|claim| claim.is_local).and_then(|claim| claim.machines.as_ref());
-        local
-            .into_iter()
-            .flatten()
-            .any(|name| self.machines.get(name).is_some_and(|machine| machine.cordoned))
+        self.machine_of_disk(seat).is_some_and(|machine| machine.cordoned)
+    }
+
+    /// The machine that has the volume of a seat as one of its disks.
+    pub fn machine_of_disk(&self, seat: &Seat) -> Option<&Machine> {
+        let claim = self.claim(seat).filter(|claim| claim.is_local)?;
+        self.machines.get(claim.machines.as_ref()?.first()?)
+    }
+
+    /// The machine of the pod at a seat, or else that of its disk.
+    pub fn machine_of(&self, seat: &Seat) -> Option<&Machine> {
+        let scheduled = self.pod(seat).and_then(|pod| self.machines.get(pod.machine.as_ref()?));
+        scheduled.or_else(|| self.machine_of_disk(seat))
+    }
+
+    /// The names of the machines that suit the spec of a pool, and have no pod of the cluster.
+    pub fn free_machines(&self, pool: &str) -> impl Iterator<Item = &String> {
+        let suitable =
+            self.machines.iter().filter(move |(_, machine)| machine.ready && machine.suits.contains(pool));
+        suitable
+            .map(|(name, _)| name)
+            .filter(|name| self.pods.iter().all(|pod| pod.machine.as_ref() != Some(name)))
+    }
+
+    /// The claims that are being deleted although they have the data of a node. Only their pods keep them.
+    pub fn deleted_claims_in_use(&self) -> impl Iterator<Item = &Claim> {
+        self.claims.iter().filter(|claim| {
+            claim.deleting
+                && self.sets.contains_key(&claim.seat)
+                && self.has_member_data(&claim.seat)
+                && self.pod(&claim.seat).is_some_and(|pod| pod.machine.is_some())
+        })
+    }
+
+    /// Whether the data of a node would be lost if the pod at its seat stopped.
+    pub fn must_keep_pod(&self, seat: &Seat) -> bool {
+        self.deleted_claims_in_use().any(|claim| claim.seat == *seat)
+    }
+
+    /// The hash of the template that the `StatefulSet` at a seat keeps instead of that of its pool.
+    pub fn kept_inputs(&self, seat: &Seat) -> Option<&String> {
+        self.sets.get(seat)?.own.kept_inputs.as_ref()
+    }
+
+    pub fn keeps_template(&self, seat: &Seat) -> bool {
+        self.kept_inputs(seat).is_some()
+    }
+
+    /// The hash of the template in the `StatefulSet` at a seat.
+    pub fn inputs_at(&self, seat: &Seat) -> Option<&String> {
+        self.kept_inputs(seat).or_else(|| Some(&self.templates.get(&seat.pool)?.inputs))
+    }
+
+    /// Where the pod of a seat may run, in addition to the rules of its pool.
+    pub fn placement(&self, seat: &Seat) -> Option<&Placement> {
+        self.sets.get(seat)?.own.placement.as_ref()
     }
 
     /// Whether a pod cannot be scheduled whatever its template is: no machine in service can mount its volume.
@@ -451,6 +541,13 @@ impl ObservedCluster {
             || self.pod(seat).is_some_and(is_recorded)
     }
 
+    /// Whether the node on the claim of a seat was removed from the cluster, and no other one has its name.
+    pub fn is_removed(&self, seat: &Seat) -> bool {
+        let Some(view) = self.data.known() else { return false };
+        self.claim(seat).and_then(|claim| claim.node).is_some_and(|node| view.tombstones.contains(&node))
+            && self.pod(seat).is_none_or(|pod| view.node_named(&pod.name).is_none())
+    }
+
     /// The pod at a seat.
     pub fn pod(&self, seat: &Seat) -> Option<&Pod> {
         self.pods.iter().find(|pod| pod.seat == *seat)
@@ -474,10 +571,10 @@ impl ObservedCluster {
         self.started_seats(pool).filter(|seat| self.pod(seat).is_none())
     }
 
-    /// The first pod of a pool that its `StatefulSet` has not created.
+    /// The first pod of a pool that its `StatefulSet` has not created. Those with the template of the pool come first.
     pub fn missing_pod(&self, pool: &str) -> Option<MissingPod> {
-        let seat = self.empty_seats(pool).next()?.clone();
-        let inputs = self.templates.get(pool)?.inputs.clone();
+        let seat = self.empty_seats(pool).min_by_key(|seat| self.keeps_template(seat))?.clone();
+        let inputs = self.inputs_at(&seat)?.clone();
         let mut recorded = self.recorded.missing_pods.iter();
         let recorded = recorded.find(|recorded| recorded.seat == seat && recorded.inputs == inputs);
         Some(MissingPod { seat, inputs, since: recorded.map_or(self.now, |recorded| recorded.since) })
@@ -502,7 +599,7 @@ impl ObservedCluster {
 
     /// The hash of the last template with which all pods of a pool were ready.
     pub fn good_inputs(&self, pool: &str) -> Option<&String> {
-        self.templates.get(pool)?.good_inputs.as_ref()
+        self.templates.get(pool)?.update.good_inputs()
     }
 
     /// Whether any machine has a zone. That is assumed if the operator may not read them.

@@ -1,14 +1,15 @@
 //! Applies the objects of a cluster that restart no nodes and change no topology. Except for the
 //! `PodDisruptionBudget`, they depend only on the spec.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::{DynamicObject, Patch, PatchParams};
-use kube::runtime::reflector::Store;
-use kube::{Api, Client, ResourceExt};
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::{Api, Client, Resource, ResourceExt};
 use serde_json::json;
 
 use super::objects::{
@@ -45,8 +46,9 @@ pub async fn apply(
     note(objects::apply_if_changed(client, &caches.config_maps, &config_map::config_map(cluster)).await);
     note(objects::apply_if_changed(client, &caches.services, &service::nodes(cluster)).await);
     note(objects::apply_if_changed(client, &caches.services, &service::client(cluster)).await);
-    if let Some(budget) = disruption_budget::disruption_budget(cluster, observed, plan) {
+    if let Some(budget) = disruption_budget::disruption_budget(cluster, observed) {
         note(objects::apply_if_changed(client, &caches.budgets, &budget).await);
+        note(hold_evictions(context, &budget, observed, plan).await);
     }
     if let Some(policy) = network_policy::network_policy(cluster, &context.operator_namespace) {
         note(objects::apply_if_changed(client, &caches.policies, &policy).await);
@@ -54,6 +56,38 @@ pub async fn apply(
     let pods = update_metadata(client, &caches.pods, cluster).await;
     let claims = update_metadata(client, &caches.claims, cluster).await;
     failed.map_or(pods.and(claims), Err)
+}
+
+/// Takes, renews or releases the hold on evictions. Returns whether it has written anything.
+async fn hold_evictions(
+    context: &Context,
+    budget: &PodDisruptionBudget,
+    observed: &ObservedCluster,
+    plan: &Plan,
+) -> Result<bool, ObjectError> {
+    let Some(present) = context.caches.budgets.get(&ObjectRef::from_obj(budget)) else { return Ok(false) };
+    let listed = present.status.iter().flat_map(|status| status.disrupted_pods.iter().flatten());
+    let listed = listed.map(|(pod, at)| (pod.clone(), at.0.as_second())).collect();
+    let changes = disruption_budget::hold_changes(observed, plan, &listed);
+    if changes.is_empty() {
+        return Ok(false);
+    }
+    let time = |second| Timestamp::from_second(second).unwrap_or_default().to_string();
+    let pods: BTreeMap<_, _> = changes.into_iter().map(|(pod, at)| (pod, at.map(time))).collect();
+    let api: Api<PodDisruptionBudget> =
+        Api::namespaced(context.client.clone(), &budget.namespace().unwrap_or_default());
+    let params = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+    let name = budget.name_any();
+    match api
+        .patch_status(&name, &params, &Patch::Merge(json!({ "status": { "disruptedPods": pods } })))
+        .await
+    {
+        Ok(_) => Ok(true),
+        Err(error) => {
+            let kind = PodDisruptionBudget::kind(&()).into_owned();
+            Err(ObjectError::Rejected { kind, name, source: Box::new(error) })
+        }
+    }
 }
 
 /// Updates the inherited labels and annotations of objects that are never applied again.

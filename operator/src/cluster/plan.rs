@@ -4,7 +4,7 @@
 //!   paused? ──▶ no steps
 //!   deleted? ─▶ deletion
 //!   always:     claims (labels, sizes), dead pods, runtime settings, the restore of a new cluster, good
-//!               templates, rollbacks, missing pods, joins
+//!               and kept templates, rollbacks, missing pods, joins, the hold on evictions
 //!   then the operations, until one is in progress. One that meets an obstacle lets the next one go on:
 //!      fence ─▶ create ─▶ nodes (add, drain, remove) ─▶ roll ─▶ rebalance
 //!   and if there is no operation: raise the cluster version
@@ -21,9 +21,13 @@ mod claims;
 mod create;
 mod declare;
 mod deletion;
+mod displaced;
+mod due;
+mod evictions;
 mod fence;
 mod moves;
 mod nodes;
+mod preflight;
 mod raise;
 mod rebalance;
 mod restore;
@@ -33,6 +37,7 @@ mod security;
 mod step;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -41,11 +46,12 @@ use crds::conditions::Reason;
 use units::counted;
 
 pub use admission::new_pods;
-pub use claims::claim_size;
+pub use claims::{claim_size, declared_volume};
 pub use rebalance::plan_id;
 pub use restore::{RESTORE_RETRY_SECONDS, Restore, restore_state};
 pub use security::{current_mode, obstacle as security_obstacle};
 pub use step::{DrainReason, Gate, Step};
+pub use timers::timers;
 
 use super::intent::Intent;
 use super::observed::{ObservedCluster, Pod};
@@ -77,8 +83,8 @@ pub struct Plan {
     pub problems: Vec<Problem>,
     /// Why the nodes are not spread better.
     pub spread_obstacle: Option<String>,
-    /// Whether replicas are about to leave a cordoned machine, so that an eviction should wait.
-    pub delays_evictions: bool,
+    /// Whether an eviction should wait, so that replicas can leave their machine first.
+    pub holds_evictions: bool,
     /// The restarts that wait for a maintenance window, or for the end of a pause.
     pub postponed: Option<Problem>,
     /// The seconds until the next reconcile. None: when something changes.
@@ -155,12 +161,7 @@ enum Decision {
 }
 
 /// Plans the next steps for a cluster.
-pub fn plan(declared: &Intent, observed: &ObservedCluster) -> Plan {
-    let mut intent = declared.clone();
-    for pool in &mut intent.pools {
-        pool.storage = claim_size(pool, observed);
-    }
-    let intent = &intent;
+pub fn plan(intent: &Intent, observed: &ObservedCluster) -> Plan {
     let templates =
         observed.templates.keys().map(|pool| (pool.clone(), current_template(intent, observed, pool)));
     let mut plan = Plan { templates: templates.collect(), ..Plan::default() };
@@ -170,7 +171,8 @@ pub fn plan(declared: &Intent, observed: &ObservedCluster) -> Plan {
     }
     let mut claim_problems = Vec::new();
     plan.steps = claims::update_claims(intent, observed, &mut claim_problems);
-    if intent.hibernate {
+    plan.steps.extend(preflight::clean_up(intent, observed));
+    if intent.hibernate && observed.deleted_claims_in_use().next().is_none() {
         plan.problems = claim_problems;
         hibernate(&mut plan, intent, observed);
         return plan;
@@ -178,12 +180,15 @@ pub fn plan(declared: &Intent, observed: &ObservedCluster) -> Plan {
     plan.steps.extend(nodes::mark_dead_pods(observed));
     plan.steps.extend(declare::declare(intent, observed));
     plan.steps.extend(restore::start(intent, observed));
+    plan.steps.extend(displaced::keep_templates(intent, observed));
     plan.steps.extend(roll::update_good_templates(intent, observed));
     let rollbacks = roll::roll_back(intent, observed);
     let rolls_back = !rollbacks.is_empty();
     plan.steps.extend(rollbacks);
     if !rolls_back {
         plan.steps.extend(admission::recover_missing_pods(intent, observed));
+        let switches = displaced::switch_templates(intent, observed);
+        plan.steps.extend(switches.filter(|step| !plan.steps.contains(step)).collect::<Vec<_>>());
     }
     plan.problems
         .extend(intent.pools.iter().filter_map(|pool| admission::rejected_pod(intent, observed, &pool.name)));
@@ -213,7 +218,7 @@ fn requeue(plan: &Plan, intent: &Intent, observed: &ObservedCluster) -> Option<u
         (plan.operation.is_some() || !plan.is_empty()).then_some(OPERATION_REQUEUE_SECONDS),
         has_obstacle.then_some(PROBLEM_REQUEUE_SECONDS),
         is_unhealthy(observed).then_some(UNHEALTHY_REQUEUE_SECONDS),
-        claims::next_check(intent),
+        claims::next_check(intent, observed),
         security::next_step_in(intent, observed),
         restore::next_step_in(intent, observed),
         intent.update.windows.next_opening(observed.now).map(|next| next.seconds),
@@ -258,11 +263,12 @@ impl Plan {
         if flow == Flow::Continue {
             flow = decide(self, Operation::Create, create::decide);
         }
-        if flow == Flow::Continue || self.operation == Some(Operation::Create) {
+        let changes_nodes = flow == Flow::Continue || self.operation == Some(Operation::Create);
+        self.holds_evictions = evictions::are_held(intent, observed, changes_nodes && nodes.empties_machine);
+        if changes_nodes {
             self.steps.extend(nodes.steps);
             self.problems.extend(nodes.problems);
             self.spread_obstacle = nodes.spread_obstacle;
-            self.delays_evictions = nodes.delays_evictions;
             if let Some((operation, waits)) = nodes.operation {
                 self.set_operation(operation, waits);
                 flow = Flow::OnlyCorrections;
@@ -355,6 +361,12 @@ impl Problem {
         Self { reason: Reason::Blocked, message }
     }
 
+    /// The problem of a pod that waits for a machine or a volume. An autoscaler may end it until the timeout.
+    fn pending(intent: &Intent, observed: &ObservedCluster, pod: &Pod, message: String) -> Self {
+        let is_late = pod.is_overdue(observed.now, intent.update.timeout);
+        Self { reason: if is_late { Reason::Blocked } else { Reason::PodPending }, message }
+    }
+
     pub fn failing(pod: &Pod) -> Self {
         Self {
             reason: Reason::PodFailing,
@@ -364,11 +376,20 @@ impl Problem {
 
     /// The problem of a node whose container fails. A corrected spec may restore a majority without any lost machine.
     fn failing_member(observed: &ObservedCluster) -> Option<Self> {
-        let mut scheduled =
-            observed.pods.iter().filter(|pod| pod.machine.is_some() && !observed.is_on_lost_machine(pod));
-        scheduled
-            .find(|pod| !pod.problem.is_empty() && observed.has_member_data(&pod.seat))
-            .map(Self::failing)
+        let failing = || {
+            observed.pods.iter().filter(|pod| !pod.problem.is_empty() && observed.has_member_data(&pod.seat))
+        };
+        let is_unselected = |pod: &&Pod| {
+            let machine = observed.machine_of_disk(&pod.seat);
+            machine.is_some_and(|machine| machine.ready && machine.unselected_by.contains(&pod.seat.pool))
+        };
+        if let Some(pod) = failing().find(is_unselected) {
+            let Self { reason, message } = Self::failing(pod);
+            let advice =
+                "its pool does not select the machine of its volume: select it again until the node runs";
+            return Some(Self { reason, message: format!("{message}; {advice}") });
+        }
+        failing().find(|pod| pod.machine.is_some() && !observed.is_on_lost_machine(pod)).map(Self::failing)
     }
 
     /// The problem of nodes without which groups have no majority. None: there are no such nodes.
@@ -390,8 +411,7 @@ fn current_template(intent: &Intent, observed: &ObservedCluster, pool: &str) -> 
     let Some(template) = observed.templates.get(pool) else { return Template::Declared };
     let is_stopped = observed.started_seats(pool).next().is_none();
     let declared = intent.pool(pool).is_some_and(|pool| {
-        pool.inputs == template.inputs
-            || (is_stopped && template.failed_inputs.as_ref() != Some(&pool.inputs))
+        pool.inputs == template.inputs || (is_stopped && template.update.failure_of(&pool.inputs).is_none())
     });
     if declared { Template::Declared } else { Template::Current }
 }

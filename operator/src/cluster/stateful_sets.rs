@@ -1,51 +1,48 @@
 //! Builds the `StatefulSet` of a node, including the operator's annotations.
 //!
-//! All `StatefulSets` of a pool have the same template and annotations. The first one is written first and
-//! counts, and the others are copies of it. So an interrupted change is completed by the next one.
+//! All `StatefulSets` of a pool have the same record, and build on the same template. The first one is written
+//! first and counts, and the others are copies of it. So an interrupted change is completed by the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crds::annotations::{FENCED, KUBECTL_RESTARTED_AT, PULL_HASH, RESTARTED_AT};
+use crds::annotations::{FENCED, INPUTS_HASH, KUBECTL_RESTARTED_AT, RESTARTED_AT};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodTemplateSpec};
 use kube::ResourceExt;
 use placement::ClusterId;
+use serde::{Deserialize, Serialize};
 
-use super::annotations::{
-    FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, GOOD_TEMPLATE, PLACEMENT,
-    POOL_CONSTRAINTS, RETRIED_AT,
-};
-use super::objects::placement::restrict;
+use super::annotations::{NODE, UPDATE};
 use super::objects::pod::{self, CONTAINER, REQUIRED, SECURITY_VARIABLE};
 use super::objects::stateful_set::{StatefulSetParams, stateful_set};
-use super::observed::{Seat, Set};
+use super::objects::{names, placement as scheduling};
+use super::observed::{NodeRecord, Seat, Set};
 use super::plan::Template;
+use super::update::{TemplateNote, UpdateRecord};
 use super::validate::{ValidCluster, ValidPool};
 
-/// A change of the operator's annotations on a `StatefulSet`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TemplateNote {
-    /// The annotations stay unchanged.
-    Unchanged,
-    /// The current template is good.
-    Good {
-        /// The hash of its inputs.
-        inputs: String,
-        /// The cluster version with which its pods are ready.
-        cluster_version: u32,
-    },
-    /// The last good template is no target for a rollback any more. It stays recorded, because it
-    /// names the image.
-    NotGood,
-    /// These inputs have failed.
-    Failed(String),
-    /// These inputs are tried, possibly again after a failure.
-    Tried(String),
-    /// The processes of these nodes do not run any more.
-    Fenced(BTreeSet<String>),
-    /// The creation of pods is retried at this time.
-    Retried(i64),
+/// The record of an update with the templates that it refers to.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StoredUpdate {
+    #[serde(flatten)]
+    pub record: UpdateRecord,
+    /// It stays if it is no target for a rollback any more, because it names the image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub good_template: Option<PodTemplateSpec>,
+    /// The template of the pool, if that of this `StatefulSet` differs from it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool_template: Option<PodTemplateSpec>,
+    /// The earlier template that only this `StatefulSet` keeps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_template: Option<PodTemplateSpec>,
+}
+
+impl StoredUpdate {
+    pub fn of(set: &StatefulSet) -> Self {
+        set.annotations().get(UPDATE).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
 }
 
 /// What the `StatefulSets` of a pool are built from.
@@ -76,92 +73,64 @@ pub fn build(
     present: Option<&StatefulSet>,
 ) -> Option<StatefulSet> {
     let PoolSource { cluster, pool, cluster_id, first, note, .. } = source;
-    let current = first.and_then(pool_template);
-    let template = match source.template {
+    let mut update = first.map(StoredUpdate::of).unwrap_or_default();
+    let written = first.and_then(|first| Some(&first.spec.as_ref()?.template));
+    let current = update.pool_template.take().or_else(|| written.cloned());
+    update.record.apply(note);
+    if matches!(note, TemplateNote::Good(_)) {
+        update.good_template.clone_from(&current);
+    }
+    let of_pool = match source.template {
         Template::Declared => pod::template(cluster, pool, source.has_zones),
-        Template::Current => current.clone()?,
-        Template::LastGood => good_template(first?)?,
+        Template::Current => current?,
+        Template::LastGood => update.good_template.clone()?,
     };
-    let claim_template = present.and_then(claim_template).cloned();
-    let params = StatefulSetParams { cluster_id, ordinal, replicas: own.replicas, claim_template, template };
-    let mut set = stateful_set(cluster, pool, &params);
-    let mut annotations = pool_annotations(first, current.as_ref(), note)?;
-    let template = &mut set.spec.as_mut()?.template;
+    update.kept_template = own.own.kept_inputs.as_ref().and_then(|inputs| earlier_template(present?, inputs));
+    let mut template = update.kept_template.clone().unwrap_or_else(|| of_pool.clone());
+    let name = names::pod(&cluster.name, &pool.spec.name, ordinal);
+    scheduling::admit_replacements(&mut template, &name);
+    if let Some(placement) = &own.own.placement {
+        scheduling::restrict(&mut template, &cluster.name, placement);
+    }
+    update.pool_template = (template != of_pool).then_some(of_pool);
+
     let requested = template.metadata.get_or_insert_default().annotations.get_or_insert_default();
     // The spec may contain the annotation of `kubectl rollout restart`.
     if !pool.spec.pod_template.metadata.annotations.contains_key(KUBECTL_RESTARTED_AT) {
         requested.remove(KUBECTL_RESTARTED_AT);
         requested.extend(own.restarted_at.clone().map(|at| (KUBECTL_RESTARTED_AT.to_owned(), at)));
     }
-    requested.extend(requests(cluster, current.as_ref(), note));
-    if let Some(placement) = &own.placement {
-        let constraints = &mut template.spec.as_mut()?.topology_spread_constraints;
-        annotations.insert(PLACEMENT.to_owned(), serde_json::to_string(placement).ok()?);
-        annotations.insert(POOL_CONSTRAINTS.to_owned(), serde_json::to_string(constraints).ok()?);
-        restrict(constraints.get_or_insert_default(), &cluster.name, placement);
-        constraints.take_if(|constraints| constraints.is_empty());
+    requested.extend(requests(cluster, written, note));
+    let claim_template = present.and_then(claim_template).cloned();
+    let params = StatefulSetParams { cluster_id, ordinal, replicas: own.replicas, claim_template, template };
+    let mut set = stateful_set(cluster, pool, &params);
+    set.annotations_mut().insert(UPDATE.to_owned(), serde_json::to_string(&update).ok()?);
+    if own.own != NodeRecord::default() {
+        set.annotations_mut().insert(NODE.to_owned(), serde_json::to_string(&own.own).ok()?);
     }
-    set.metadata.annotations.get_or_insert_default().extend(annotations);
     Some(set)
 }
 
-/// The template of a `StatefulSet` without the placement of its node.
-fn pool_template(set: &StatefulSet) -> Option<PodTemplateSpec> {
-    let mut template = set.spec.as_ref()?.template.clone();
-    if let Some(json) = set.annotations().get(POOL_CONSTRAINTS) {
-        template.spec.as_mut()?.topology_spread_constraints = serde_json::from_str(json).ok()?;
-    }
-    Some(template)
-}
-
-/// What the operator records about the template of a pool.
-fn pool_annotations(
-    first: Option<&StatefulSet>,
-    current: Option<&PodTemplateSpec>,
-    note: &TemplateNote,
-) -> Option<BTreeMap<String, String>> {
-    let names = [GOOD_INPUTS, GOOD_TEMPLATE, GOOD_CLUSTER_VERSION, FAILED_INPUTS, FAILED_PULL, RETRIED_AT];
-    let recorded = |name: &str| Some((name.to_owned(), first?.annotations().get(name)?.clone()));
-    let mut annotations: BTreeMap<String, String> = names.into_iter().filter_map(recorded).collect();
-    match note {
-        TemplateNote::Unchanged | TemplateNote::Fenced(_) => {}
-        TemplateNote::Good { inputs, cluster_version } => {
-            annotations.insert(GOOD_INPUTS.to_owned(), inputs.clone());
-            annotations.insert(GOOD_CLUSTER_VERSION.to_owned(), cluster_version.to_string());
-            annotations.insert(GOOD_TEMPLATE.to_owned(), serde_json::to_string(current?).ok()?);
-        }
-        TemplateNote::NotGood => {
-            annotations.remove(GOOD_INPUTS);
-        }
-        TemplateNote::Failed(inputs) => {
-            annotations.insert(FAILED_INPUTS.to_owned(), inputs.clone());
-            let pull = current
-                .and_then(|failed| failed.metadata.as_ref()?.annotations.as_ref()?.get(PULL_HASH).cloned());
-            annotations.extend(pull.map(|pull| (FAILED_PULL.to_owned(), pull)));
-        }
-        TemplateNote::Tried(inputs) => {
-            if annotations.get(FAILED_INPUTS) == Some(inputs) {
-                annotations.remove(FAILED_INPUTS);
-                annotations.remove(FAILED_PULL);
-            }
-        }
-        TemplateNote::Retried(at) => {
-            annotations.insert(RETRIED_AT.to_owned(), at.to_string());
-        }
-    }
-    Some(annotations)
+/// The template with this hash, among those that a `StatefulSet` has or records.
+fn earlier_template(set: &StatefulSet, inputs: &String) -> Option<PodTemplateSpec> {
+    let StoredUpdate { good_template, pool_template, kept_template, .. } = StoredUpdate::of(set);
+    let of_pool = pool_template.or_else(|| Some(set.spec.as_ref()?.template.clone()));
+    [kept_template, of_pool, good_template].into_iter().flatten().find(|template| {
+        template.metadata.as_ref().and_then(|metadata| metadata.annotations.as_ref()?.get(INPUTS_HASH))
+            == Some(inputs)
+    })
 }
 
 /// The annotations of a template that restart or fence pods. They apply whether the template is that
 /// of the spec, the current one or the last good one.
 fn requests(
     cluster: &ValidCluster,
-    current: Option<&PodTemplateSpec>,
+    written: Option<&PodTemplateSpec>,
     note: &TemplateNote,
 ) -> impl Iterator<Item = (String, String)> {
     let fenced = match note {
         TemplateNote::Fenced(names) => Some(join(names)),
-        _ => current
+        _ => written
             .and_then(|template| template.metadata.as_ref()?.annotations.as_ref()?.get(FENCED).cloned()),
     };
     let all = [(RESTARTED_AT, cluster.restarted_at.clone()), (FENCED, fenced)];
@@ -175,7 +144,7 @@ pub fn join(names: &BTreeSet<String>) -> String {
 
 /// The last good template, the target of a rollback.
 pub fn good_template(set: &StatefulSet) -> Option<PodTemplateSpec> {
-    serde_json::from_str(set.annotations().get(GOOD_TEMPLATE)?).ok()
+    StoredUpdate::of(set).good_template
 }
 
 /// The image of the nodes in a template.
@@ -206,11 +175,17 @@ mod tests {
     use super::*;
     use crate::cluster::observe::set_of;
     use crate::cluster::observed::Placement;
+    use crate::cluster::update::{FailedChange, FailureCause, GoodTemplate};
     use crate::cluster::validate::validate;
 
     const TEMPLATES: [Template; 3] = [Template::Declared, Template::Current, Template::LastGood];
-    const GOOD: TemplateNote = TemplateNote::Good { inputs: String::new(), cluster_version: 1 };
-    const PLAIN: Set = Set { replicas: 1, placement: None, restarted_at: None };
+    const GOOD: TemplateNote = TemplateNote::Good(GoodTemplate { inputs: String::new(), cluster_version: 1 });
+    const PLAIN: Set = Set {
+        replicas: 1,
+        restarted_at: None,
+        created: 0,
+        own: NodeRecord { placement: None, kept_inputs: None, failed_predecessors: 0 },
+    };
 
     fn cluster() -> ValidCluster {
         let mut resource = KVCluster::new("kv", KVClusterSpec::of_pools(vec![Pool::new("a", 1)]));
@@ -247,10 +222,16 @@ mod tests {
     fn retried_inputs_no_longer_count_as_failed() {
         let cluster = cluster();
         let new = build(source(&cluster), 0, &PLAIN, None).unwrap();
-        let failed = rebuild(&cluster, Template::Declared, &new, &TemplateNote::Failed("two".to_owned()));
-        for (tried, left) in [("two", None), ("three", Some("two"))] {
+        let change = FailedChange {
+            inputs: "two".to_owned(),
+            pod: "kv-a-0-0".to_owned(),
+            cause: FailureCause::Other,
+            message: "OOMKilled".to_owned(),
+        };
+        let failed = rebuild(&cluster, Template::Declared, &new, &TemplateNote::Failed(change.clone()));
+        for (tried, left) in [("two", None), ("three", Some(change))] {
             let set = rebuild(&cluster, Template::Declared, &failed, &TemplateNote::Tried(tried.to_owned()));
-            assert_eq!(set.annotations().get(FAILED_INPUTS).map(String::as_str), left, "{tried}");
+            assert_eq!(StoredUpdate::of(&set).record.failed, left, "{tried}");
         }
     }
 
@@ -276,11 +257,31 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_keeps_its_template_does_not_pass_it_on() {
+        let old = cluster();
+        let good = rebuild(&old, Template::Current, &build(source(&old), 0, &PLAIN, None).unwrap(), &GOOD);
+        let new = ValidCluster { image: "trilith-node:2".to_owned(), ..old.clone() };
+        let kept = Set {
+            own: NodeRecord {
+                kept_inputs: Some(crate::cluster::objects::inputs::hash(&old, &old.pools[0])),
+                ..NodeRecord::default()
+            },
+            ..PLAIN
+        };
+        let first = build(PoolSource { first: Some(&good), ..source(&new) }, 0, &kept, Some(&good)).unwrap();
+        let copied = PoolSource { template: Template::Current, first: Some(&first), ..source(&new) };
+        let next = build(copied, 3, &PLAIN, None).unwrap();
+        let images = [&first, &next].map(|set| image(&set.spec.as_ref().unwrap().template).unwrap());
+        assert_eq!(images, ["trilith-node:1", "trilith-node:2"]);
+    }
+
+    #[test]
     fn the_placement_and_the_restart_of_one_node_do_not_become_part_of_the_template() {
         let cluster = cluster();
         let replaces = ["kv-a-7-0".to_owned()].into();
         let placement = Placement { replaces, max_per_machine: Some(1), ..Placement::default() };
-        let own = Set { replicas: 1, placement: Some(placement), restarted_at: Some("monday".to_owned()) };
+        let own = NodeRecord { placement: Some(placement), ..NodeRecord::default() };
+        let own = Set { own, restarted_at: Some("monday".to_owned()), ..PLAIN };
         let new = build(source(&cluster), 0, &own, None).unwrap();
         assert!(serde_json::to_string(&new.spec).unwrap().contains("kv-a-7-0"));
         let first = rebuild(&cluster, Template::Current, &new, &GOOD);

@@ -15,7 +15,7 @@ use super::apply::Outcome;
 use super::intent::Intent;
 use super::objects::labels;
 use super::observe::ClusterState;
-use super::observed::{Identity, Pod, Volume};
+use super::observed::{Identity, Pod};
 use super::plan::{Operation, Plan, Step, plan_id};
 use super::validate::{InvalidSpec, ValidCluster};
 use crate::runtime::status_metrics;
@@ -95,7 +95,7 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         partitions: partitions(found).or_else(|| before.partitions.clone()),
         operation: operation(before, plan, found, now),
         proposed_plan: proposed(intent, found),
-        rolled_back: rolled_back(before, facts),
+        rolled_back: rolled_back(facts),
         metrics_updated_at,
     }
 }
@@ -131,9 +131,7 @@ fn pools(intent: &Intent, found: &ClusterState) -> Vec<PoolStatus> {
         .map(|name| {
             let pods: Vec<&Pod> = found.observed.pods.iter().filter(|pod| pod.seat.pool == name).collect();
             let inputs = intent.pool(&name).map(|pool| &pool.inputs);
-            let claims = found.observed.claims.iter().filter(|claim| claim.seat.pool == name);
             PoolStatus {
-                volumes: count(claims.filter(|claim| claim.volume == Volume::Bound).count()),
                 declared: count(intent.replicas(&name) as usize),
                 replicas: count(pods.len()),
                 ready: count(pods.iter().filter(|pod| pod.ready).count()),
@@ -319,31 +317,14 @@ fn proposed(intent: &Intent, found: &ClusterState) -> Option<ProposedPlan> {
     })
 }
 
-fn rolled_back(before: &KVClusterStatus, facts: Facts<'_>) -> Option<RolledBack> {
-    let observed = &facts.found.observed;
-    let rolled_back = facts.plan.steps.iter().find_map(|step| match step {
+fn rolled_back(facts: Facts<'_>) -> Option<RolledBack> {
+    let planned = facts.plan.steps.iter().find_map(|step| match step {
         Step::RollBackTemplate { pool, failed, .. } => Some((pool, failed)),
         _ => None,
     });
     let recorded = facts.intent.pools.iter().find_map(|pool| {
-        let failed = observed.templates.get(&pool.name)?.failed_inputs.as_ref()?;
-        (*failed == pool.inputs).then_some((&pool.name, failed))
+        Some((&pool.name, facts.found.observed.templates.get(&pool.name)?.update.failure_of(&pool.inputs)?))
     });
-    let (pool, failed) = rolled_back.or(recorded)?;
-    let pod = observed.pods.iter().find(|pod| pod.seat.pool == *pool && pod.inputs == *failed && !pod.ready);
-    let rejected =
-        observed.missing_pod(pool).filter(|missing| missing.inputs == *failed).and_then(|missing| {
-            Some((facts.intent.pod_name(&missing.seat), observed.why_missing(&missing)?.to_owned()))
-        });
-    let (pod, problem) = rejected.or_else(|| pod.map(|pod| (pod.name.clone(), pod.failure()))).unzip();
-    let old = before.rolled_back.as_ref().filter(|old| old.inputs_hash == *failed);
-    Some(RolledBack {
-        generation: old.map_or(facts.cluster.generation, |old| old.generation),
-        inputs_hash: failed.clone(),
-        pod: pod.or_else(|| old.map(|old| old.pod.clone())).unwrap_or_default(),
-        message: problem
-            .filter(|problem| !problem.is_empty())
-            .or_else(|| old.map(|old| old.message.clone()))
-            .unwrap_or_else(|| "it did not become ready in time".to_owned()),
-    })
+    let (pool, failed) = planned.or(recorded)?;
+    Some(RolledBack { pool: pool.clone(), pod: failed.pod.clone(), message: failed.message.clone() })
 }

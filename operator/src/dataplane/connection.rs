@@ -407,6 +407,7 @@ fn node_view(status: &v1::NodeStatus) -> Result<NodeView, Error> {
         host: entry.host.clone(),
         leaders: load.leaders,
         replicas: load.replicas,
+        entries_behind: status.entries_behind,
         has_meta_replica: status.has_meta_replica,
         disk_used: load.disk_used_bytes,
         disk_total: load.disk_total_bytes,

@@ -91,6 +91,8 @@ pub struct NodeView {
     pub leaders: u64,
     /// The number of replicas on the node.
     pub replicas: u64,
+    /// The committed entries that its replicas have not applied yet.
+    pub entries_behind: u64,
     /// Whether the node has a voter of the meta group.
     pub has_meta_replica: bool,
     /// Used disk space in bytes.

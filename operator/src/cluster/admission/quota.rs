@@ -2,12 +2,13 @@
 //!
 //! The numbers are taken from the message of the API server. It has chosen the quotas that apply, and
 //! has added default limits and injected sidecars to the request. Quotas are checked last, so all other
-//! rules have admitted the pod.
+//! rules have admitted the pod. This is the only decision that reads a message: the API server reports an exceeded
+//! quota in no other way. A message that is not understood stays a rejection, so the pod keeps running.
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use crate::cluster::machines::thousandths;
+use crate::cluster::resources::{limit, requested, thousandths};
 
 /// Whether a message is about an exceeded quota that has enough room without this pod.
 pub fn fits_without(message: &str, replaced: &Pod) -> bool {
@@ -36,18 +37,10 @@ fn usage(pod: &Pod, resource: &str) -> u64 {
         return 1_000;
     }
     let Some(spec) = &pod.spec else { return 0 };
-    let limit = resource.strip_prefix("limits.");
-    let name = limit.or_else(|| resource.strip_prefix("requests.")).unwrap_or(resource);
-    let of = |container: &Container| {
-        let resources = container.resources.as_ref()?;
-        let amounts = if limit.is_some() { &resources.limits } else { &resources.requests };
-        thousandths(amounts.as_ref()?.get(name)?)
-    };
-    let init = spec.init_containers.iter().flatten();
-    let sidecars = init.clone().filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    let running = spec.containers.iter().chain(sidecars).filter_map(of).fold(0, u64::saturating_add);
-    let overhead = spec.overhead.as_ref().and_then(|overhead| thousandths(overhead.get(name)?));
-    init.filter_map(of).fold(running, u64::max).saturating_add(overhead.unwrap_or(0))
+    match resource.strip_prefix("limits.") {
+        Some(name) => limit(spec, name),
+        None => requested(spec, resource.strip_prefix("requests.").unwrap_or(resource)),
+    }
 }
 
 #[cfg(test)]

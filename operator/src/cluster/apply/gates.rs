@@ -20,6 +20,9 @@ use crate::dataplane::{ReportedIdentity, Verdict};
 impl Executor<'_> {
     /// Checks whether a pod may be deleted, so that its `StatefulSet` recreates it.
     pub(super) async fn check_restart(&self, pod: &str, uid: &str, gate: Gate) -> StepResult {
+        if let Some(seat) = names::seat_of_pod(&self.name(), pod) {
+            self.check_claim_stays(&seat).await?;
+        }
         match gate {
             Gate::NeverRan => match self.current_pod(pod).await? {
                 Some(now) if now.uid == uid && now.never_ran => Ok(()),
@@ -63,6 +66,19 @@ impl Executor<'_> {
                     Verdict::No(why) => Err(unsafe_step(why)),
                 }
             }
+        }
+    }
+
+    /// Checks that the data of a node outlives its pod. Kubernetes keeps a deleted claim only while its pod runs.
+    pub(super) async fn check_claim_stays(&self, seat: &Seat) -> StepResult {
+        if !self.found.observed.has_member_data(seat) {
+            return Ok(());
+        }
+        let name = names::claim(&self.name(), &seat.pool, seat.ordinal);
+        let claim = self.api::<core::PersistentVolumeClaim>().get_opt(&name).await.map_err(api_server)?;
+        match claim.and_then(|claim| claim.metadata.deletion_timestamp) {
+            Some(_) => Err(unsafe_step(format!("Claim {name} is being deleted."))),
+            None => Ok(()),
         }
     }
 

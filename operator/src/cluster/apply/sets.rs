@@ -12,7 +12,8 @@ use super::{BlockCause, Executor, StepResult, api_server, conflict, object};
 use crate::cluster::observe::set_of;
 use crate::cluster::observed::{Seat, Set};
 use crate::cluster::plan::Template;
-use crate::cluster::stateful_sets::{self, PoolSource, TemplateNote};
+use crate::cluster::stateful_sets::{self, PoolSource};
+use crate::cluster::update::TemplateNote;
 use crate::runtime::objects;
 
 impl Executor<'_> {
@@ -68,7 +69,7 @@ impl Executor<'_> {
         let template = match note {
             _ if first.is_none() => Template::Declared,
             // The note is about the current template. A new template is for a later step.
-            TemplateNote::Good { .. } | TemplateNote::NotGood => Template::Current,
+            TemplateNote::Good(_) | TemplateNote::NotGood => Template::Current,
             _ => self.plan.templates.get(&seat.pool).copied().unwrap_or(Template::Declared),
         };
         let has_zones = self.found.observed.has_zones();

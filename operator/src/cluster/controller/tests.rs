@@ -16,8 +16,9 @@ use proto::v1;
 use serde_json::json;
 
 use super::*;
-use crate::cluster::annotations::{GOOD_INPUTS, GOOD_TEMPLATE, RETRIED_AT};
+use crate::cluster::annotations::UPDATE;
 use crate::cluster::observed::{Claim, ObservedCluster, Seat};
+use crate::cluster::stateful_sets::StoredUpdate;
 use crate::dataplane::{ClusterView, DataPlane};
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::reconciler::reconcile_at;
@@ -122,6 +123,11 @@ async fn settled(replicas: i32) -> (ApiServer, FakeAdmin, Vec<Pod>, KVCluster, T
     resource.status = server.object(PATH).map(|it| serde_json::from_value(it["status"].clone()).unwrap());
     server.take_requests();
     (server, admin, pods, resource, now)
+}
+
+/// The record of the update in the first `StatefulSet`.
+fn stored_update(server: &ApiServer) -> StoredUpdate {
+    StoredUpdate::of(&serde_json::from_value(server.object(SET).unwrap()).unwrap())
 }
 
 /// The claims, labelled with their nodes.
@@ -308,6 +314,19 @@ fn change_image(resource: &mut KVCluster) {
     resource.spec.image = Some("trilith-node:2".to_owned());
 }
 
+/// The same, and adds a preflight pod that has passed for the node that restarts first.
+fn begin_update(resource: &mut KVCluster, pods: &mut Vec<Pod>) {
+    change_image(resource);
+    let cluster = validate(resource, "trilith-node:1", None).unwrap();
+    let mut pod = json!(crate::cluster::objects::pod::template(&cluster, &cluster.pools[0], true));
+    pod["metadata"]["name"] = json!("kv-a-1-preflight");
+    pod["metadata"]["namespace"] = json!("shop");
+    let state = json!({ "terminated": { "exitCode": 0 } });
+    let node = json!({ "name": "node", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state });
+    pod["status"] = json!({ "containerStatuses": [node] });
+    pods.push(serde_json::from_value(pod).unwrap());
+}
+
 fn remove_leaders(admin: &FakeAdmin) {
     for node in &mut admin.script.lock().status.nodes {
         node.load = Some(v1::NodeLoad { leaders: 0, ..v1::NodeLoad::default() });
@@ -332,8 +351,8 @@ async fn a_cluster_that_has_existed_is_not_created_again() {
 
 #[tokio::test]
 async fn a_stateful_set_that_was_changed_in_the_meantime_is_not_overwritten() {
-    let (server, _admin, pods, mut resource, now) = settled(3).await;
-    change_image(&mut resource);
+    let (server, _admin, mut pods, mut resource, now) = settled(3).await;
+    begin_update(&mut resource, &mut pods);
     let context = context(&server, pods, claims(&server));
     // Another client has scaled it, and the cache does not show it yet.
     server.change(SET, &json!({ "spec": { "replicas": 6 } }));

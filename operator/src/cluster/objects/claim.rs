@@ -1,5 +1,7 @@
 //! The claim of a node: the volume for its data.
 
+use std::collections::BTreeMap;
+
 use crds::ByteQuantity;
 use crds::annotations::{CLUSTER_ID, FIRST_CLAIM};
 use k8s_openapi::api::core::v1::{
@@ -9,6 +11,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use placement::ClusterId;
 
+use super::super::annotations::DECLARED_VOLUME;
+use super::super::observed::DeclaredVolume;
 use super::super::validate::{ValidCluster, ValidPool};
 use super::inheritance::inherit;
 use super::labels::{self, Labels};
@@ -23,6 +27,7 @@ pub fn claim(
     ordinal: u32,
     cluster_id: ClusterId,
     size: u64,
+    declared: &DeclaredVolume,
     first: bool,
 ) -> PersistentVolumeClaim {
     let mut all = self::labels(&cluster.name, &pool.spec.name, cluster_id);
@@ -34,12 +39,22 @@ pub fn claim(
                 name: Some(names::claim(&cluster.name, &pool.spec.name, ordinal)),
                 namespace: Some(cluster.namespace.clone()),
                 labels: Some(all),
+                annotations: Some(annotations(declared)),
                 ..ObjectMeta::default()
             },
         ),
-        spec: Some(spec(pool, ByteQuantity::from(size).quantity())),
+        spec: Some(PersistentVolumeClaimSpec {
+            volume_attributes_class_name: declared.attributes_class.clone(),
+            ..spec(pool, ByteQuantity::from(size).quantity())
+        }),
         ..PersistentVolumeClaim::default()
     }
+}
+
+/// The annotation that records what the spec declares for a claim.
+pub fn annotations(declared: &DeclaredVolume) -> BTreeMap<String, String> {
+    // The record has no map, so its serialization cannot fail.
+    [(DECLARED_VOLUME.to_owned(), serde_json::to_string(declared).unwrap_or_default())].into()
 }
 
 /// The labels of a pool's claims, including the id of the cluster that owns the data.

@@ -1,12 +1,25 @@
-//! The `PodDisruptionBudget`: one more node may be evicted, as long as no group loses its quorum.
+//! The `PodDisruptionBudget`. Its spec always allows the eviction of one node.
+//!
+//! While evictions have to wait, the operator lists one pod as disrupted in the status of the budget. Kubernetes
+//! then allows no further eviction, and drops the entry two minutes after its time. So the hold is a lease: if the
+//! operator is down, it expires, and a drain goes on.
+
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::super::observed::{Identity, ObservedCluster};
+use super::super::observed::{Identity, ObservedCluster, Pod};
 use super::super::plan::Plan;
 use super::super::validate::ValidCluster;
 use super::{labels, owned_metadata};
+
+/// The time of a hold lies this many seconds in the future. That bridges a restart of the operator.
+const HOLD_SECONDS: i64 = 90;
+/// A hold is renewed if its time is nearer than this.
+const RENEWAL_SECONDS: i64 = 35;
+/// A pod that has not joined after this many seconds is no longer expected to, and blocks no eviction.
+const JOIN_SECONDS: i64 = 120;
 
 /// Whether a cluster has a budget. A single node could never be evicted.
 pub fn is_wanted(cluster: &ValidCluster) -> bool {
@@ -14,15 +27,11 @@ pub fn is_wanted(cluster: &ValidCluster) -> bool {
 }
 
 /// The budget of a cluster.
-pub fn disruption_budget(
-    cluster: &ValidCluster,
-    observed: &ObservedCluster,
-    plan: &Plan,
-) -> Option<PodDisruptionBudget> {
+pub fn disruption_budget(cluster: &ValidCluster, observed: &ObservedCluster) -> Option<PodDisruptionBudget> {
     is_wanted(cluster).then(|| PodDisruptionBudget {
         metadata: owned_metadata(cluster, cluster.name.clone()),
         spec: Some(PodDisruptionBudgetSpec {
-            min_available: Some(IntOrString::Int(min_available(observed, plan) as i32)),
+            min_available: Some(IntOrString::Int(min_available(observed) as i32)),
             selector: Some(labels::selector(labels::pods(&cluster.name))),
             unhealthy_pod_eviction_policy: Some(unhealthy_pod_eviction_policy(observed).to_owned()),
             ..PodDisruptionBudgetSpec::default()
@@ -44,27 +53,64 @@ fn unhealthy_pod_eviction_policy(observed: &ObservedCluster) -> &'static str {
     if has_broken_pod && !has_survivors { "AlwaysAllow" } else { "IfHealthyBudget" }
 }
 
-/// How many pods must stay ready: all but one, if every group keeps its quorum without it.
+/// How many pods must stay ready: all but one.
 ///
 /// With `maxUnavailable`, Kubernetes would not count a `StatefulSet` whose pod is missing.
-pub fn min_available(observed: &ObservedCluster, plan: &Plan) -> usize {
-    let Some(view) = observed.data.known() else {
-        return observed.sets.len().saturating_sub(usize::from(!observed.was_created()));
+pub fn min_available(observed: &ObservedCluster) -> usize {
+    let nodes = match observed.data.known() {
+        Some(view) => {
+            let others = counted_pods(observed).filter(|pod| view.node_named(&pod.name).is_none());
+            view.nodes.len() + others.count()
+        }
+        None if observed.recorded.members.is_empty() => observed.sets.len(),
+        None => observed.recorded.members.len(),
     };
-    // A pod that is about to join, or was just removed, must not stand in for a node with replicas.
-    let others = observed.pods.iter().filter(|pod| {
-        view.node_named(&pod.name).is_none()
-            && !pod.deleting
-            && (pod.ready || pod.identity == Identity::NoCluster)
-    });
-    let allows_one = view.not_fault_tolerant == 0 && !plan.delays_evictions;
-    (view.nodes.len() + others.count()).saturating_sub(usize::from(allows_one))
+    nodes.saturating_sub(1)
+}
+
+/// Whether no ready pod may be evicted: a group would lose its quorum, or the plan moves replicas first.
+pub fn is_held(observed: &ObservedCluster, plan: &Plan) -> bool {
+    let is_fragile = observed.data.known().map_or(observed.was_created(), |view| view.not_fault_tolerant > 0);
+    is_fragile || plan.holds_evictions
+}
+
+/// The changes of `status.disruptedPods` that take, renew or release the hold. Times are in seconds since 1970,
+/// and None removes an entry. The entries of real evictions lie in the past, and stay.
+pub fn hold_changes(
+    observed: &ObservedCluster,
+    plan: &Plan,
+    listed: &BTreeMap<String, i64>,
+) -> BTreeMap<String, Option<i64>> {
+    let now = observed.now;
+    let pods: Vec<&Pod> = counted_pods(observed).collect();
+    let surplus = pods.len().saturating_sub(min_available(observed));
+    let mut held = if is_held(observed, plan) { pods } else { Vec::new() };
+    // An entry for a pod that is not ready takes effect in the moment in which that becomes ready.
+    held.sort_by_key(|pod| (pod.ready, !listed.contains_key(&pod.name)));
+    held.truncate(surplus);
+    let released = listed.iter().filter(|(name, at)| **at > now && held.iter().all(|pod| pod.name != **name));
+    let renewed = held.iter().filter(|pod| listed.get(&pod.name).is_none_or(|at| at - now < RENEWAL_SECONDS));
+    let renewed = renewed.map(|pod| (pod.name.clone(), Some(now + HOLD_SECONDS)));
+    released.map(|(name, _)| (name.clone(), None)).chain(renewed).collect()
+}
+
+/// The pods that are ready or may become so. One that is about to join, or was just removed, must not stand in for
+/// a node with replicas.
+fn counted_pods(observed: &ObservedCluster) -> impl Iterator<Item = &Pod> {
+    observed.pods.iter().filter(|pod| {
+        let has_node = match observed.data.known() {
+            Some(view) => view.node_named(&pod.name).is_some(),
+            None => observed.has_member_data(&pod.seat),
+        };
+        let is_joining = pod.identity == Identity::NoCluster && !pod.has_run_for(JOIN_SECONDS, observed.now);
+        !pod.deleting && (has_node || pod.ready || is_joining)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::observed::{Claim, Pod, Seat, Set};
+    use crate::cluster::observed::{Claim, Seat, Set};
     use crate::dataplane::{ClusterView, DataPlane};
     use crate::fixtures::node_view;
 
@@ -89,11 +135,37 @@ mod tests {
         }
     }
 
+    /// The changes of the hold at second 0.
+    fn changes(observed: &ObservedCluster, holds_evictions: bool, listed: &[(&str, i64)]) -> String {
+        let listed = listed.iter().map(|(pod, at)| ((*pod).to_owned(), *at)).collect();
+        format!("{:?}", hold_changes(observed, &Plan { holds_evictions, ..Plan::default() }, &listed))
+    }
+
     #[test]
-    fn one_more_pod_may_be_evicted_if_no_group_loses_its_quorum() {
-        assert_eq!(min_available(&observed(0), &Plan::default()), 2, "a pod without a node does not count");
-        assert_eq!(min_available(&observed(1), &Plan::default()), 3);
-        assert_eq!(min_available(&observed(0), &Plan { delays_evictions: true, ..Plan::default() }), 3);
+    fn the_spec_allows_one_eviction_and_a_hold_takes_it() {
+        assert_eq!(min_available(&observed(0)), 2, "a pod without a node does not count");
+        assert_eq!(min_available(&observed(1)), 2);
+        assert_eq!(changes(&observed(0), false, &[]), "{}");
+        assert_eq!(changes(&observed(1), false, &[]), r#"{"kv-a-0-0": Some(90)}"#);
+        assert_eq!(changes(&observed(0), true, &[]), r#"{"kv-a-0-0": Some(90)}"#);
+    }
+
+    #[test]
+    fn a_hold_is_renewed_and_released_but_a_real_eviction_stays_listed() {
+        assert_eq!(changes(&observed(0), true, &[("kv-a-1-0", 60)]), "{}");
+        assert_eq!(changes(&observed(0), true, &[("kv-a-1-0", 30)]), r#"{"kv-a-1-0": Some(90)}"#);
+        assert_eq!(
+            changes(&observed(0), false, &[("kv-a-1-0", 60), ("kv-a-2-0", -1)]),
+            r#"{"kv-a-1-0": None}"#
+        );
+    }
+
+    #[test]
+    fn a_pod_that_returns_allows_no_eviction_before_the_operator_has_seen_it() {
+        let mut observed = observed(1);
+        observed.pods[2].ready = false;
+        let expected = r#"{"kv-a-0-0": None, "kv-a-2-0": Some(90)}"#;
+        assert_eq!(changes(&observed, false, &[("kv-a-0-0", 60)]), expected);
     }
 
     #[test]
@@ -101,7 +173,7 @@ mod tests {
         let after = |change: fn(&mut Vec<Pod>)| {
             let mut observed = observed(0);
             change(&mut observed.pods);
-            min_available(&observed, &Plan::default())
+            min_available(&observed)
         };
         assert_eq!(after(|pods| pods.truncate(2)), 2);
         assert_eq!(after(|pods| pods[3].identity = Identity::NoCluster), 3, "it is about to join");
@@ -122,9 +194,9 @@ mod tests {
     #[test]
     fn nothing_is_evicted_while_an_existing_cluster_does_not_respond() {
         let mut observed = ObservedCluster { data: DataPlane::Unknown, ..observed(0) };
-        assert_eq!(min_available(&observed, &Plan::default()), 3, "there is no data yet");
+        assert!(!is_held(&observed, &Plan::default()), "there is no data yet");
         let node = Some(placement::NodeId(uuid::Uuid::from_u128(1)));
         observed.claims.push(Claim { node, ..Claim::default() });
-        assert_eq!(min_available(&observed, &Plan::default()), 4);
+        assert!(is_held(&observed, &Plan::default()));
     }
 }

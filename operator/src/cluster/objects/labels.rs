@@ -13,6 +13,8 @@ use crate::runtime::objects::MANAGER;
 pub const COMPONENT: &str = "app.kubernetes.io/component";
 /// The component of pods and of all other objects of a pool.
 pub const STORAGE: &str = "storage";
+/// The component of preflight pods. No Service and no disruption budget selects them.
+pub const PREFLIGHT: &str = "preflight";
 /// The component of the headless Service, which the `ServiceMonitor` selects.
 pub const NODES: &str = "nodes";
 

@@ -3,7 +3,7 @@
 use crds::cluster::NODES_SUFFIX;
 
 use crate::cluster::certificates::Purpose;
-use crate::cluster::observed::Seat;
+use crate::cluster::observed::{PreflightPlace, Seat};
 
 /// The name of a pod's data volume, and the prefix of claim names.
 pub const DATA: &str = "data";
@@ -35,6 +35,26 @@ pub fn seat_of_pod(cluster: &str, name: &str) -> Option<Seat> {
 /// The same for a claim.
 pub fn seat_of_claim(cluster: &str, name: &str) -> Option<Seat> {
     seat_of_pod(cluster, name.strip_prefix(DATA)?.strip_prefix('-')?)
+}
+
+/// A preflight pod of a node.
+pub fn preflight(cluster: &str, seat: &Seat, place: PreflightPlace) -> String {
+    stateful_set(cluster, &seat.pool, seat.ordinal) + preflight_suffix(place)
+}
+
+/// The seat and the place of a preflight pod. None: the name is that of another pod.
+pub fn seat_of_preflight(cluster: &str, name: &str) -> Option<(Seat, PreflightPlace)> {
+    let places = [PreflightPlace::SameMachine, PreflightPlace::AnyMachine];
+    places
+        .into_iter()
+        .find_map(|place| Some((seat_of_set(cluster, name.strip_suffix(preflight_suffix(place))?)?, place)))
+}
+
+fn preflight_suffix(place: PreflightPlace) -> &'static str {
+    match place {
+        PreflightPlace::SameMachine => "-preflight",
+        PreflightPlace::AnyMachine => "-preflight-any",
+    }
 }
 
 /// The claim of a pod, as the `StatefulSet` expects it.

@@ -3,8 +3,7 @@
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use serde_json::{Value, json};
 
-use super::super::observed::{ObservedCluster, Placement, Seat, Set};
-use super::super::plan::Plan;
+use super::super::observed::{DeclaredVolume, ObservedCluster, Placement, Seat, Set};
 use super::super::validate::{ValidCluster, ValidPool, validate};
 use super::stateful_set::{StatefulSetParams, stateful_set};
 use super::*;
@@ -130,11 +129,12 @@ fn stateful_sets() {
 fn the_rest() {
     let small = smallest();
     let all = customized();
-    snapshot!("claim", claim::claim(&all, pool(&all), 10, all.uid, 100 << 30, true));
+    let declared = DeclaredVolume { size: 80 << 30, class: None, attributes_class: Some("gold".to_owned()) };
+    snapshot!("claim", claim::claim(&all, pool(&all), 10, all.uid, 100 << 30, &declared, true));
     snapshot!("config_map", config_map::config_map(&all));
     let sets = Seat::of_pool("main", 3).map(|seat| (seat, Set::default())).collect();
     let observed = ObservedCluster { sets, ..ObservedCluster::default() };
-    let budget = disruption_budget::disruption_budget(&small, &observed, &Plan::default());
+    let budget = disruption_budget::disruption_budget(&small, &observed);
     snapshot!("disruption_budget", budget.unwrap());
     snapshot!("service_account", service_account::service_account(&small).unwrap());
     snapshot!("network_policy", network_policy::network_policy(&all, "trilith-system").unwrap());
@@ -149,14 +149,9 @@ fn disabled_objects_are_not_built() {
     assert!(service_account::service_account(&customized()).is_none());
     let one =
         cluster_of(json!({ "pools": [{ "name": "a", "replicas": 1 }, { "name": "b", "replicas": 0 }] }));
-    assert!(
-        disruption_budget::disruption_budget(&one, &ObservedCluster::default(), &Plan::default()).is_none()
-    );
+    assert!(disruption_budget::disruption_budget(&one, &ObservedCluster::default()).is_none());
     let hibernated = cluster_of(json!({ "pools": [{ "name": "a" }], "hibernate": "Enabled" }));
-    assert!(
-        disruption_budget::disruption_budget(&hibernated, &ObservedCluster::default(), &Plan::default())
-            .is_none()
-    );
+    assert!(disruption_budget::disruption_budget(&hibernated, &ObservedCluster::default()).is_none());
 }
 
 #[test]
@@ -181,10 +176,9 @@ fn constraints_of_replacement(cluster: &ValidCluster) -> Vec<TopologySpreadConst
         max_per_machine: Some(1),
         max_per_zone: Some(2),
     };
-    let template = pod::template(cluster, pool(cluster), true);
-    let mut constraints = template.spec.unwrap().topology_spread_constraints.unwrap();
-    super::placement::restrict(&mut constraints, &cluster.name, &placement);
-    constraints
+    let mut template = pod::template(cluster, pool(cluster), true);
+    super::placement::restrict(&mut template, &cluster.name, &placement);
+    template.spec.unwrap().topology_spread_constraints.unwrap()
 }
 
 #[test]

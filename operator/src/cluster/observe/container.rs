@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::objects::pod::CONTAINER;
-use crate::cluster::observed::{CurrentRun, IMAGE_PULL_FAILED};
+use crate::cluster::observed::CurrentRun;
 
 /// After this many restarts, a container that is not ready counts as crashing.
 const CRASH_LOOP_RESTARTS: i32 = 2;
@@ -21,6 +21,9 @@ pub struct Container {
     pub running: Option<CurrentRun>,
     pub crashed_after: Option<i64>,
     pub problem: String,
+    pub lacks_image: bool,
+    /// Whether it has exited without an error.
+    pub has_completed: bool,
 }
 
 pub fn read(pod: &core::Pod, scheduled: Option<&core::PodCondition>) -> Container {
@@ -48,7 +51,7 @@ pub fn read(pod: &core::Pod, scheduled: Option<&core::PodCondition>) -> Containe
         // Kubernetes alternates between these two reasons, with the same cause in both.
         Some("ErrImagePull" | "ImagePullBackOff") => {
             let cause = detail.split_once("ErrImagePull: ").map_or(detail, |(_, cause)| cause);
-            (true, format!("{IMAGE_PULL_FAILED}: {cause}"))
+            (true, format!("ImagePullBackOff: {cause}"))
         }
         Some(other) => (true, format!("{other}: {detail}")),
     };
@@ -61,6 +64,10 @@ pub fn read(pod: &core::Pod, scheduled: Option<&core::PodCondition>) -> Containe
         }),
         crashed_after: last.map(run_seconds),
         problem,
+        lacks_image: matches!(reason, Some("ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull")),
+        has_completed: state
+            .and_then(|state| state.terminated.as_ref())
+            .is_some_and(|exit| exit.exit_code == 0),
     }
 }
 

@@ -144,8 +144,7 @@ fn a_starting_pod_never_ran_but_a_restarting_pod_did() {
 
 #[test]
 fn only_image_pull_errors_count_as_waiting_for_the_image() {
-    let waits =
-        |reason: &str| pod(&json!({ "waiting": { "reason": reason } }), &json!({}), 0).waits_for_image();
+    let waits = |reason: &str| pod(&json!({ "waiting": { "reason": reason } }), &json!({}), 0).lacks_image;
     assert!(["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull"].into_iter().all(waits));
     assert!(!["ContainerCreating", "CrashLoopBackOff", "InvalidImageName"].into_iter().any(waits));
 }

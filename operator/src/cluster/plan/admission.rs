@@ -46,6 +46,11 @@ pub fn new_pods(intent: &Intent, observed: &ObservedCluster, plan: &Plan) -> Vec
 pub(super) fn rejected_pod(intent: &Intent, observed: &ObservedCluster, pool: &str) -> Option<Problem> {
     let missing = observed.overdue_pod(pool)?;
     let why = observed.why_missing(&missing)?;
+    if observed.keeps_template(&missing.seat) {
+        let why =
+            format!("{why}; with the current spec, it is replaced on a free machine that suits the spec");
+        return Some(cannot_be_created(intent, &missing.seat, &why));
+    }
     // If the spec was changed in vain, its own rejection shows what is left to correct.
     let changed = intent.pool(pool).filter(|pool| may_switch(intent, observed, pool));
     let declared = changed.and_then(|pool| observed.rejection(&missing.seat, &pool.inputs));
@@ -96,7 +101,7 @@ pub(super) fn recover_missing_pods(intent: &Intent, observed: &ObservedCluster) 
         if is_corrected(intent, observed, pool, &missing) {
             return Some(switch(pool));
         }
-        let retried_at = observed.templates.get(&pool.name)?.retried_at;
+        let retried_at = observed.templates.get(&pool.name)?.update.retried_at;
         let is_due = retried_at.is_none_or(|at| observed.now - at >= RETRY_SECONDS);
         let is_admitted = observed.rejection(&missing.seat, &missing.inputs).is_none();
         (is_due && is_admitted).then(|| Step::RetryPods { pool: pool.name.clone() })
@@ -112,13 +117,14 @@ pub(super) fn failed_pod(intent: &Intent, observed: &ObservedCluster, pool: &str
     // An Event may be about a cause that is gone, until the `StatefulSet` has tried again.
     let retries = missing.since..=observed.now - POD_CREATION_SECONDS;
     let is_rejected = observed.rejection(&missing.seat, &missing.inputs).is_some()
-        || (template.create_error.is_some() && template.retried_at.is_some_and(|at| retries.contains(&at)));
-    let is_replacement = observed.sets.get(&missing.seat).is_some_and(|set| set.placement.is_some());
+        || (template.create_error.is_some()
+            && template.update.retried_at.is_some_and(|at| retries.contains(&at)));
+    let is_replacement = observed.placement(&missing.seat).is_some();
     // A further pod that a dry run rejects is withdrawn instead.
     let stays = observed.rejection(&missing.seat, &missing.inputs).is_none();
     let has_failed = is_rejected
         && (stays || is_replacement || lacks_pod_of_node(intent, observed, pool))
-        && observed.rejection(&missing.seat, template.good_inputs.as_ref()?).is_none()
+        && observed.rejection(&missing.seat, template.update.good_inputs()?).is_none()
         && !is_corrected(intent, observed, intent.pool(pool)?, &missing);
     has_failed.then_some(missing)
 }
@@ -152,13 +158,13 @@ fn is_corrected(
 }
 
 /// Whether the spec has a change for the pool that may be tried.
-fn may_switch(intent: &Intent, observed: &ObservedCluster, pool: &PoolIntent) -> bool {
+pub(super) fn may_switch(intent: &Intent, observed: &ObservedCluster, pool: &PoolIntent) -> bool {
     observed.templates.get(&pool.name).is_some_and(|template| template.inputs != pool.inputs)
         && !intent.update.paused
         && !was_rolled_back(intent, observed, &pool.name)
 }
 
-fn switch(pool: &PoolIntent) -> Step {
+pub(super) fn switch(pool: &PoolIntent) -> Step {
     Step::SwitchTemplate { pool: pool.name.clone(), to: pool.inputs.clone() }
 }
 
@@ -179,6 +185,13 @@ fn replaced_seat(observed: &ObservedCluster, step: &Step) -> Option<Seat> {
 
 /// The pod that is created at a seat after these steps. None: there is no template for it.
 fn pod_after(intent: &Intent, observed: &ObservedCluster, steps: &[Step], seat: Seat) -> Option<NewPod> {
+    let kept = steps.iter().rev().find_map(|step| match step {
+        Step::KeepTemplate { seat: own, inputs, .. } if *own == seat => Some(inputs.as_ref()),
+        _ => None,
+    });
+    if let Some(inputs) = kept.unwrap_or(observed.kept_inputs(&seat)) {
+        return Some(NewPod { inputs: inputs.clone(), seat });
+    }
     let changed = steps.iter().rev().find_map(|step| match step {
         Step::SwitchTemplate { pool, to } | Step::RollBackTemplate { pool, back_to: to, .. } => {
             (*pool == seat.pool).then_some(to)

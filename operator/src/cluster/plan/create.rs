@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Claim, Identity, ObservedCluster, Placement, Pod, Seat};
+use crate::cluster::observed::{Claim, Identity, NodeRecord, ObservedCluster, Pod, Seat};
 use crate::dataplane::DataPlane;
 
-use super::{Decision, Problem, Step};
+use super::{Decision, Problem, Step, claim_size, declared_volume};
 
 /// If the meta group has no leader for this many seconds while all remaining nodes run, it has lost
 /// its majority.
@@ -39,7 +39,7 @@ pub(super) fn start_node(
     intent: &Intent,
     observed: &ObservedCluster,
     seat: &Seat,
-    placement: Option<&Placement>,
+    own: NodeRecord,
 ) -> Vec<Step> {
     let mut steps = Vec::new();
     let pool = intent.pool(&seat.pool);
@@ -48,16 +48,15 @@ pub(super) fn start_node(
         steps.push(Step::CreateClaim {
             seat: seat.clone(),
             claim: intent.claim_name(seat),
-            size: pool.storage,
+            size: claim_size(pool, observed),
+            declared: declared_volume(pool, observed),
             first,
         });
     }
     match observed.sets.get(seat) {
-        None if pool.is_some() => steps.push(Step::CreateStatefulSet {
-            seat: seat.clone(),
-            name: intent.set_name(seat),
-            placement: placement.cloned(),
-        }),
+        None if pool.is_some() => {
+            steps.push(Step::CreateStatefulSet { seat: seat.clone(), name: intent.set_name(seat), own });
+        }
         Some(set) if set.replicas != 1 => {
             steps.push(Step::ScaleStatefulSet { seat: seat.clone(), name: intent.set_name(seat), to: 1 });
         }
@@ -108,7 +107,7 @@ fn bootstrap(intent: &Intent, observed: &ObservedCluster) -> Decision {
     }
     let surplus = observed.sets.keys().filter(|seat| !seats.contains(seat));
     let mut steps: Vec<Step> =
-        seats.iter().flat_map(|seat| start_node(intent, observed, seat, None)).collect();
+        seats.iter().flat_map(|seat| start_node(intent, observed, seat, NodeRecord::default())).collect();
     steps.extend(surplus.map(|seat| Step::DeleteStatefulSet {
         seat: seat.clone(),
         name: intent.set_name(seat),
@@ -163,7 +162,7 @@ fn restart_nodes(intent: &Intent, observed: &ObservedCluster) -> Decision {
     }
     let seats = seats_with_data(intent, observed);
     let mut steps: Vec<Step> =
-        seats.iter().flat_map(|seat| start_node(intent, observed, seat, None)).collect();
+        seats.iter().flat_map(|seat| start_node(intent, observed, seat, NodeRecord::default())).collect();
     // A new pod may have taken the room of a node while that restarted, on its machine or in a quota.
     let lacks_room = |seat: &Seat| match observed.pod(seat) {
         Some(pod) => pod.is_unschedulable() && !observed.is_stranded(pod),
@@ -276,7 +275,7 @@ fn seats_with_data(intent: &Intent, observed: &ObservedCluster) -> BTreeSet<Seat
     };
     let claimed = observed.claims.iter().filter(is_needed).map(|claim| &claim.seat);
     let started = observed.sets.iter().filter(|(seat, set)| {
-        set.placement.is_none()
+        set.own.placement.is_none()
             || observed.has_member_data(seat)
             || observed.pod(seat).is_some_and(Pod::responds)
     });

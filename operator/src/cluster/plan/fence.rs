@@ -40,6 +40,9 @@ pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
                     break;
                 }
             }
+            Err(why) if observed.must_keep_pod(&pod.seat) => {
+                messages.push(format!("{} cannot be fenced: {why}", pod.name));
+            }
             Err(why) => messages.push(format!(
                 "{} cannot be fenced: {why}; to fence it anyway, add force to the annotation \
                  kv.trilith.dev/fenced",
@@ -81,6 +84,9 @@ fn is_done(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
 
 /// The check before a pod is restarted. Otherwise, why it must not stop.
 fn gate(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Result<Gate, String> {
+    if observed.must_keep_pod(&pod.seat) {
+        return Err("its claim is being deleted, so a restart would lose its data".to_owned());
+    }
     if pod.fenced {
         return Ok(Gate::Fenced);
     }

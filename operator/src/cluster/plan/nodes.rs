@@ -20,7 +20,7 @@ mod roster;
 mod spread;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::ObservedCluster;
+use crate::cluster::observed::{NodeRecord, ObservedCluster};
 
 use super::create::start_node;
 use super::{Operation, Problem, Step};
@@ -39,8 +39,8 @@ pub(super) struct Changes {
     pub problems: Vec<Problem>,
     /// Why the nodes are not spread better.
     pub spread_obstacle: Option<String>,
-    /// Whether replicas are about to leave a cordoned machine, so that an eviction should wait.
-    pub delays_evictions: bool,
+    /// Whether replicas are leaving a cordoned machine, or are about to.
+    pub empties_machine: bool,
 }
 
 /// Plans the next step of each node. Without a view of the data plane there is none.
@@ -75,15 +75,17 @@ pub(super) fn mark_dead_pods(observed: &ObservedCluster) -> Vec<Step> {
 
 /// Gives each member a pod that may run anywhere. Another client may have scaled or deleted its `StatefulSet`.
 fn maintain_members(roster: &Roster<'_>, changes: &mut Changes) {
-    let Roster { intent, observed, view, .. } = *roster;
+    let Roster { intent, observed, .. } = *roster;
     for member in &roster.members {
         let seat = &member.seat;
-        changes.steps.extend(start_node(intent, observed, seat, None));
-        let placement = observed.sets.get(seat).and_then(|set| set.placement.as_ref());
-        // Only the placement records that such a node is being replaced.
-        let awaits_drain =
-            |name: &String| view.node_named(name).is_some_and(|node| !node.alive && !node.is_leaving());
-        let is_done = placement.is_some_and(|placement| !placement.replaces.iter().any(awaits_drain));
+        changes.steps.extend(start_node(intent, observed, seat, NodeRecord::default()));
+        // Until the replaced pods are gone, they would keep this one from restarting.
+        let is_leaving = |name: &String| {
+            let other = roster.members.iter().find(|other| other.node.name == *name);
+            other.map_or_else(|| observed.pods.iter().any(|pod| pod.name == *name), |other| !other.stays())
+        };
+        let is_done =
+            observed.placement(seat).is_some_and(|placement| !placement.replaces.iter().any(is_leaving));
         if is_done && intent.pool(&seat.pool).is_some() {
             changes.steps.push(Step::ClearPlacement { seat: seat.clone(), name: intent.set_name(seat) });
         }

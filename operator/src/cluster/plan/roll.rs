@@ -3,9 +3,9 @@
 //! The order: pods that are not ready first, then one zone after the other, in each zone the pods
 //! with the fewest leaders first, and the pod of the metadata leader last. The `StatefulSets` only
 //! change pods that are deleted, and every pod that is recreated for any reason gets the current
-//! template. So a new template is applied only when the first pod is about to restart with it. If
-//! that pod does not become ready in time, the template is rolled back, and the pod restarts with
-//! the last good one.
+//! template. So a new template is applied only when the first pod is about to restart with it, after
+//! its [`preflight`]. If that pod does not become ready in time, the template is rolled back, and the
+//! pod restarts with the last good one.
 //!
 //! Pods that never ran or crash again and again get another template without a majority of the
 //! nodes: Kubernetes shows that they do not work, and no node can respond if all of them crash.
@@ -15,10 +15,13 @@ use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{Identity, ObservedCluster, Pod, PoolTemplate, RestartRequests};
+use crate::cluster::update::{FailedChange, FailureCause, GoodTemplate};
 use crate::dataplane::{ClusterView, NodeView};
 
+use super::displaced::{has_moved_nodes, is_displaced, release_template};
+use super::due::{has_lost_its_labels, is_restart_requested};
 use super::rolled_back::{rolled_back_problem, was_rolled_back};
-use super::{Decision, Gate, Problem, Step, admission};
+use super::{Decision, Gate, Problem, Step, admission, preflight};
 
 /// A changed template must keep a container running for at least this long, in seconds, before the
 /// next stuck pod gets it.
@@ -38,13 +41,13 @@ pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
         Decision::Nothing => {}
         turn => return turn,
     }
-    let restart_with = |switch: Option<Step>, pod: &Pod| match restart(intent, observed, view, pod) {
+    let restart_with = |switch: Vec<Step>, pod: &Pod| match restart(intent, observed, view, pod) {
         Some(steps) => Decision::Act(switch.into_iter().chain(steps).collect()),
         None => Decision::Wait(format!("the identity of {} is unknown", pod.name)),
     };
     let failed = rolled_back_pods(intent, observed).find(|pod| !pod.is_starting());
     if let Some(pod) = failed.filter(|_| !intent.update.paused) {
-        return restart_with(None, pod);
+        return restart_with(Vec::new(), pod);
     }
     // A pod without a node that does not respond cannot be checked. It is withdrawn instead.
     let is_silent = |pod: &Pod| {
@@ -67,14 +70,12 @@ pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
     if intent.update.paused || due.is_empty() {
         return Decision::Nothing;
     }
+    // These nodes are replaced instead.
+    due.retain(|pod| !is_displaced(intent, observed, &pod.seat) && !observed.must_keep_pod(&pod.seat));
     let bound: Vec<&Pod> =
         due.extract_if(.., |pod| observed.is_bound_to_cordoned_machine(&pod.seat)).collect();
-    if let Some(pod) = bound.first().filter(|_| due.is_empty()) {
-        return Decision::CannotAct(Problem::blocked(format!(
-            "{} is not restarted, because its volume is on a cordoned or tainted machine: uncordon the \
-             machine, or remove its taint",
-            pod.name
-        )));
+    if due.is_empty() {
+        return bound.first().map_or(Decision::Nothing, |pod| Decision::CannotAct(cordoned(intent, pod)));
     }
     if let Some(why) = wait_for_changed_pods(intent, observed, view) {
         return Decision::Wait(why);
@@ -90,12 +91,16 @@ pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
         let mut rejected = observed.rejections.keys().map(|new| &new.seat);
         rejected.any(|seat| seat.pool == pod.seat.pool && observed.pod(seat).is_some())
     };
-    let order = |pod| (is_rejected(pod), restart_order(intent, observed, view, pod));
+    let is_tried = |pod: &Pod| !pod.ready || preflight::has_begun(intent, observed, &pod.seat);
+    let order = |pod| (is_rejected(pod), !is_tried(pod), restart_order(intent, observed, view, pod));
     let Some(pod) = due.into_iter().min_by_key(|pod| order(pod)) else {
         return Decision::Nothing;
     };
     if let Some(why) = unhealthy_peer(intent, observed, view, pod) {
         return Decision::Wait(why);
+    }
+    if let Some(decision) = preflight::check(intent, observed, pod) {
+        return decision;
     }
     match restart_with(switch(intent, observed, pod), pod) {
         // A pod with the only replica of a partition cannot restart until others are added. If it
@@ -105,6 +110,16 @@ pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
         }
         turn => turn,
     }
+}
+
+/// The problem of a pod that could not return to the machine of its volume. With repairs, its node is replaced.
+fn cordoned(intent: &Intent, pod: &Pod) -> Problem {
+    let message = format!(
+        "{} is not restarted, because its volume is on a cordoned or tainted machine: uncordon the machine, or \
+         remove its taint",
+        pod.name
+    );
+    Problem { reason: if intent.repair.enabled { Reason::NodesNotReady } else { Reason::Blocked }, message }
 }
 
 /// The restarts that wait for a maintenance window, or for the end of a pause.
@@ -123,18 +138,13 @@ pub(super) fn postponed(intent: &Intent, observed: &ObservedCluster) -> Option<P
     Some(Problem { reason: Reason::OutsideMaintenanceWindow, message })
 }
 
-/// The pods that have to restart, for a changed spec or on request.
+/// The pods that have to restart: for a changed spec, on request, or to move to a machine that their pool selects.
 fn due_pods<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
-    let requested = updated(intent, observed).filter(move |pod| is_restart_requested(intent, observed, pod));
-    outdated(intent, observed).chain(requested)
-}
-
-/// Whether a restart was requested since the pod was created.
-fn is_restart_requested(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
-    let is_new = |request: Option<&String>, last: Option<&String>| request.is_some() && request != last;
-    let RestartRequests { cluster, kubectl } = &pod.restarts;
-    let by_kubectl = observed.sets.get(&pod.seat).and_then(|set| set.restarted_at.as_ref());
-    is_new(intent.restarted_at.as_ref(), cluster.as_ref()) || is_new(by_kubectl, kubectl.as_ref())
+    let others = updated(intent, observed).filter(move |pod| {
+        is_restart_requested(intent, observed, pod)
+            || (intent.repair.enabled && pod.ready && has_lost_its_labels(intent, observed, &pod.seat))
+    });
+    outdated(intent, observed).chain(others)
 }
 
 /// All pods match the spec. If a template still differs, the next new pod would not match. This
@@ -149,7 +159,7 @@ fn apply_declared_templates(intent: &Intent, observed: &ObservedCluster) -> Deci
             continue;
         };
         let waits = observed.pods.iter().any(|pod| pod.seat.pool == pool.name && !pod.ready);
-        if waits && template.failed_inputs.as_ref() == Some(&pool.inputs) {
+        if waits && template.update.failure_of(&pool.inputs).is_some() {
             return rolled_back_problem(intent, observed).map_or(Decision::Nothing, Decision::CannotAct);
         }
         steps.push(Step::SwitchTemplate { pool: pool.name.clone(), to: pool.inputs.clone() });
@@ -179,7 +189,10 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &ObservedCluster) ->
         pod.is_stuck(observed.now) && !starts(pod) && !was_rolled_back(intent, observed, &pod.seat.pool)
     });
     let repullable = updated(intent, observed).filter(|pod| can_retry_pull(intent, pod));
-    let mut stuck: Vec<&Pod> = corrected.chain(repullable).filter(|pod| !pod.deleting).collect();
+    let may_restart = |pod: &&Pod| {
+        !pod.deleting && !observed.must_keep_pod(&pod.seat) && !is_displaced(intent, observed, &pod.seat)
+    };
+    let mut stuck: Vec<&Pod> = corrected.chain(repullable).filter(may_restart).collect();
     // A quota may reject one pod, and admit another.
     stuck.sort_by_key(|pod| is_correction_rejected(intent, observed, pod));
     let mut steps = Vec::new();
@@ -206,7 +219,12 @@ pub(super) fn restart_unused_pods(intent: &Intent, observed: &ObservedCluster) -
     let unused = |pod: &&Pod| pod.can_join() && !intent.update.paused;
     let mut steps = Vec::new();
     for pod in outdated(intent, observed).filter(unused) {
-        steps.extend(switch(intent, observed, pod).filter(|step| !steps.contains(step)));
+        steps.extend(
+            switch(intent, observed, pod)
+                .into_iter()
+                .filter(|step| !steps.contains(step))
+                .collect::<Vec<_>>(),
+        );
         steps.push(restart_step(pod, Gate::NotInCluster));
     }
     steps
@@ -251,28 +269,29 @@ fn unproven_change(intent: &Intent, observed: &ObservedCluster, stuck: &Pod) -> 
 
 /// Whether a pod waits for its image and the pull settings have changed since.
 pub(super) fn can_retry_pull(intent: &Intent, pod: &Pod) -> bool {
-    pod.waits_for_image() && pod.pull != intent.pull
+    pod.lacks_image && pod.pull != intent.pull
 }
 
-/// The pods that still have the template of a change that was rolled back.
+/// The pods that are not ready with a change, although their `StatefulSets` have an earlier template again:
+/// the change was rolled back, or cannot run where their volumes are.
 fn rolled_back_pods<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
     uncorrected(intent, observed).filter(move |pod| {
-        let template = observed.templates.get(&pod.seat.pool);
+        let Some(template) = observed.templates.get(&pod.seat.pool) else { return false };
+        let is_rolled_back = template.update.failure_of(&pod.inputs).is_some()
+            && template.update.good_inputs() == Some(&template.inputs)
+            && reads_data(observed, template);
         !pod.ready
             && !pod.deleting
-            && template.is_some_and(|template| {
-                template.failed_inputs.as_ref() == Some(&pod.inputs)
-                    && template.good_inputs.as_ref() == Some(&template.inputs)
-                    && template.inputs != pod.inputs
-                    && reads_data(observed, template)
-            })
+            && !observed.must_keep_pod(&pod.seat)
+            && (is_rolled_back || observed.keeps_template(&pod.seat))
+            && observed.inputs_at(&pod.seat) != Some(&pod.inputs)
     })
 }
 
 /// Whether the program of the last good template can read the data: the cluster version was not
 /// raised since.
 fn reads_data(observed: &ObservedCluster, template: &PoolTemplate) -> bool {
-    template.good_cluster_version == observed.cluster_version()
+    template.update.good.as_ref().map(|good| good.cluster_version) == observed.cluster_version()
 }
 
 /// Keeps the targets of rollbacks up to date. The template of a pool is good once all its pods are
@@ -284,21 +303,17 @@ pub(super) fn update_good_templates(intent: &Intent, observed: &ObservedCluster)
     let steps = observed.templates.iter().filter_map(|(pool, template)| {
         let pods: Vec<&Pod> = observed.started_seats(pool).filter_map(|seat| observed.pod(seat)).collect();
         let crashes =
-            |pod: &&Pod| template.good_inputs.as_ref() == Some(&pod.inputs) && pod.is_crashing(observed.now);
+            |pod: &&Pod| template.update.good_inputs() == Some(&pod.inputs) && pod.is_crashing(observed.now);
         if observed.data.known().is_none() && pods.iter().any(crashes) {
             return Some(Step::ForgetGoodTemplate { pool: pool.clone() });
         }
         let good = |pod: &Pod| pod.ready && !pod.deleting && pod.inputs == template.inputs;
-        let is_recorded = template.good_inputs.as_ref() == Some(&template.inputs)
-            && template.good_cluster_version == Some(cluster_version);
+        let record = GoodTemplate { inputs: template.inputs.clone(), cluster_version };
+        let is_recorded = template.update.good.as_ref() == Some(&record);
         let is_proven = observed.missing_pod(pool).is_none()
             && pods.iter().any(|pod| good(pod))
             && pods.iter().all(|pod| good(pod) || absent(pod));
-        (is_proven && !is_recorded).then(|| Step::RecordGoodTemplate {
-            pool: pool.clone(),
-            inputs: template.inputs.clone(),
-            cluster_version,
-        })
+        (is_proven && !is_recorded).then(|| Step::RecordGoodTemplate { pool: pool.clone(), good: record })
     });
     steps.collect()
 }
@@ -306,6 +321,7 @@ pub(super) fn update_good_templates(intent: &Intent, observed: &ObservedCluster)
 fn outdated<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
     observed.pods.iter().filter(|pod| {
         observed.sets.contains_key(&pod.seat)
+            && !observed.is_removed(&pod.seat)
             && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs != pod.inputs)
     })
 }
@@ -334,17 +350,63 @@ pub(super) fn roll_back(intent: &Intent, observed: &ObservedCluster) -> Vec<Step
     let pools = observed.templates.iter().filter(|(_, template)| reads_data(observed, template));
     pools
         .filter_map(|(pool, template)| {
-            let mut pods = uncorrected(intent, observed).filter(|pod| pod.seat.pool == *pool);
-            let timeout = intent.update.timeout.min(URGENT_ROLLBACK_SECONDS);
-            let has_failed = pods
-                .any(|pod| pod.inputs == template.inputs && has_failed(intent, observed, pod))
-                || admission::failed_pod(intent, observed, pool)
-                    .is_some_and(|pod| observed.now - pod.since >= timeout);
-            let back_to =
-                template.good_inputs.clone().filter(|good| has_failed && *good != template.inputs)?;
-            Some(Step::RollBackTemplate { pool: pool.clone(), failed: template.inputs.clone(), back_to })
+            let back_to = template.update.good_inputs().filter(|good| **good != template.inputs)?.clone();
+            let failed = failure(intent, observed, pool, template)?;
+            Some(Step::RollBackTemplate { pool: pool.clone(), failed, back_to })
         })
         .collect()
+}
+
+/// How the template of a pool has failed. None: it has not.
+fn failure(
+    intent: &Intent,
+    observed: &ObservedCluster,
+    pool: &str,
+    template: &PoolTemplate,
+) -> Option<FailedChange> {
+    let inputs = template.inputs.clone();
+    if has_moved_nodes(observed, pool, &inputs) {
+        return None;
+    }
+    let timeout = intent.update.timeout.min(URGENT_ROLLBACK_SECONDS);
+    let rejected =
+        admission::failed_pod(intent, observed, pool).filter(|pod| observed.now - pod.since >= timeout);
+    if let Some(missing) = rejected {
+        let message = observed.why_missing(&missing).unwrap_or_default().to_owned();
+        return Some(FailedChange {
+            inputs,
+            pod: intent.pod_name(&missing.seat),
+            cause: FailureCause::Other,
+            message,
+        });
+    }
+    let mut changed =
+        uncorrected(intent, observed).filter(|pod| pod.seat.pool == pool && pod.inputs == inputs);
+    let pod =
+        changed.find(|pod| has_failed(intent, observed, pod) || prevents_repair(intent, observed, pod))?;
+    let cause = if pod.lacks_image {
+        FailureCause::MissingImage { pull: pod.pull.clone() }
+    } else if pod.is_unschedulable()
+        && observed.free_machines(pool).next().is_none()
+        && !observed.has_member_data(&pod.seat)
+    {
+        FailureCause::MissingMachine
+    } else {
+        FailureCause::Other
+    };
+    Some(FailedChange { inputs: inputs.clone(), pod: pod.name.clone(), cause, message: pod.failure() })
+}
+
+/// Whether a lost node waits for a replacement that finds no machine with a change of the scheduling rules.
+fn prevents_repair(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
+    let Some(view) = observed.data.known() else { return false };
+    let is_lost = |node: &NodeView| !node.alive && node.unreachable_seconds >= intent.repair.delay;
+    pod.is_unschedulable()
+        && pod.is_overdue(observed.now, intent.update.timeout.min(URGENT_ROLLBACK_SECONDS))
+        && view.under_replicated > 0
+        && view.nodes.values().any(is_lost)
+        && view.node_named(&pod.name).is_none()
+        && observed.started_seats(&pod.seat.pool).any(|seat| observed.keeps_template(seat))
 }
 
 /// Whether a changed pod did not become ready in time.
@@ -359,12 +421,12 @@ fn has_failed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
         view.map_or(observed.has_member_data(&pod.seat), |view| view.node_named(&pod.name).is_some());
     let container_fails = pod.is_stuck(now) && pod.machine.is_some() && !pod.problem.is_empty();
     // A pod without a node may only have a broken machine. It counts if no node can try the change instead.
-    let mut in_pool = observed.started_seats(&pod.seat.pool);
-    let can_node_try = !lacks_nodes && in_pool.any(|seat| observed.has_member_data(seat));
+    let can_node_try = !lacks_nodes && can_node_try(observed, &pod.seat.pool);
     let is_only_trial = container_fails && !can_node_try && !works_elsewhere;
     // A lost machine is not caused by the change, and neither is a volume that cannot be created.
     let has_other_cause = observed.is_on_lost_machine(pod)
         || observed.is_stranded(pod)
+        || observed.keeps_template(&pod.seat)
         || observed.selected_machine(&pod.seat).is_some();
     let is_evidence = (has_node || is_only_trial) && !has_other_cause;
     // A node that opens its data may need hours, and would start from the beginning.
@@ -392,6 +454,14 @@ fn has_failed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
     let has_outage = is_unreachable || outdated(intent, observed).any(Pod::has_lost_readiness);
     let is_cut_off = (has_outage && pod.has_lost_readiness()) || (is_unreachable && works_elsewhere);
     view.is_some() && !is_cut_off && pod.is_overdue(now, timeout) && now - last_return >= timeout
+}
+
+/// Whether an update is about to restart a node of a pool.
+fn can_node_try(observed: &ObservedCluster, pool: &str) -> bool {
+    let nodes = || observed.pods.iter().filter(|pod| observed.has_member_data(&pod.seat));
+    nodes().all(|pod| pod.ready)
+        && nodes().any(|pod| pod.seat.pool == pool && !observed.keeps_template(&pod.seat))
+        && observed.preflights.iter().all(|preflight| preflight.pod.problem.is_empty())
 }
 
 /// Waits for the last restarted pod to become ready, until its timeout. A pod that has failed or was evicted
@@ -518,14 +588,16 @@ pub(super) fn transfer_leaders(view: &ClusterView, pod: &Pod) -> Option<Step> {
     Some(Step::TransferLeaders { node: node.id, name: node.name.clone() })
 }
 
-/// Switches the pool of a pod to the declared template, if needed.
-fn switch(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Option<Step> {
-    let pool = intent.pool(&pod.seat.pool)?;
-    let template = observed.templates.get(&pool.name)?;
-    (template.inputs != pool.inputs
-        || template.pull != intent.pull
-        || template.restarted_at != intent.restarted_at)
-        .then(|| Step::SwitchTemplate { pool: pool.name.clone(), to: pool.inputs.clone() })
+/// The steps after which the next pod at a seat gets the declared template.
+fn switch(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Vec<Step> {
+    let pool = intent.pool(&pod.seat.pool).filter(|pool| {
+        observed.templates.get(&pool.name).is_some_and(|template| {
+            template.inputs != pool.inputs
+                || template.pull != intent.pull
+                || template.restarted_at != intent.restarted_at
+        })
+    });
+    release_template(intent, observed, &pod.seat).into_iter().chain(pool.map(admission::switch)).collect()
 }
 
 fn node_in<'a>(view: &'a ClusterView, pod: &Pod) -> Option<&'a NodeView> {

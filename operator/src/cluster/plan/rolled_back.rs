@@ -3,34 +3,40 @@
 use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{FailedChange, ObservedCluster};
+use crate::cluster::observed::ObservedCluster;
+use crate::cluster::update::{FailedChange, FailureCause};
 
 use super::Problem;
 
-/// Whether the current spec of a pool was tried and rolled back. It is tried again if only the image
-/// was missing, and the pull settings have changed since.
+/// Whether the current spec of a pool was tried and rolled back, and its cause may still hold.
 pub(super) fn was_rolled_back(intent: &Intent, observed: &ObservedCluster, pool: &str) -> bool {
-    let Some((pool, template)) = intent.pool(pool).zip(observed.templates.get(pool)) else { return false };
-    let failed = failed_change(observed, &pool.inputs);
-    let can_retry = failed.is_some_and(FailedChange::lacked_image)
-        && template.failed_pull.as_ref().is_some_and(|pull| *pull != intent.pull);
-    template.failed_inputs.as_ref() == Some(&pool.inputs) && !can_retry
+    lasting_failure(intent, observed, pool).is_some()
 }
 
-/// The problem of a change that was rolled back. It is not retried until the spec changes again.
+/// The problem of a change that was rolled back.
 pub(super) fn rolled_back_problem(intent: &Intent, observed: &ObservedCluster) -> Option<Problem> {
-    let pool = intent.pools.iter().find(|pool| was_rolled_back(intent, observed, &pool.name))?;
-    let cause = failed_change(observed, &pool.inputs)
-        .map_or_else(String::new, |failed| format!(", because {} failed: {}", failed.pod, failed.problem));
-    Some(Problem {
-        reason: Reason::RolledBack,
-        message: format!(
-            "the change of pool {} was rolled back{cause}; correct the spec to continue",
-            pool.name
-        ),
-    })
+    let mut pools = intent.pools.iter().map(|pool| &pool.name);
+    let (pool, failed) = pools.find_map(|pool| Some((pool, lasting_failure(intent, observed, pool)?)))?;
+    let FailedChange { pod, message, .. } = failed;
+    let remedy = match failed.cause {
+        FailureCause::MissingMachine => "it is tried again once a free machine suits it, or correct the spec",
+        FailureCause::MissingImage { .. } | FailureCause::Other => "correct the spec to continue",
+    };
+    let message =
+        format!("the change of pool {pool} was rolled back, because {pod} failed: {message}; {remedy}");
+    Some(Problem { reason: Reason::RolledBack, message })
 }
 
-fn failed_change<'a>(observed: &'a ObservedCluster, inputs: &str) -> Option<&'a FailedChange> {
-    observed.recorded.failed_change.as_ref().filter(|failed| failed.inputs == inputs)
+fn lasting_failure<'a>(
+    intent: &Intent,
+    observed: &'a ObservedCluster,
+    pool: &str,
+) -> Option<&'a FailedChange> {
+    let failed = observed.templates.get(pool)?.update.failure_of(&intent.pool(pool)?.inputs)?;
+    let lasts = match &failed.cause {
+        FailureCause::MissingImage { pull } => *pull == intent.pull,
+        FailureCause::MissingMachine => observed.free_machines(pool).next().is_none(),
+        FailureCause::Other => true,
+    };
+    lasts.then_some(failed)
 }

@@ -9,7 +9,8 @@ use placement::{Move, NodeId};
 use proto::v1::RestoreClusterRequest;
 use units::counted;
 
-use crate::cluster::observed::{Claim, Placement, Seat};
+use crate::cluster::observed::{Claim, DeclaredVolume, NodeRecord, PreflightPlace, Seat};
+use crate::cluster::update::{FailedChange, GoodTemplate, TemplateNote};
 use crate::dataplane::restore_target;
 
 /// One step of a plan.
@@ -23,6 +24,7 @@ pub enum Step {
         claim: String,
         /// Its size in bytes.
         size: u64,
+        declared: DeclaredVolume,
         /// Whether the cluster is created on this claim.
         first: bool,
     },
@@ -63,6 +65,13 @@ pub enum Step {
         from: u64,
         /// The new size in bytes.
         to: u64,
+        declared: DeclaredVolume,
+    },
+    /// Gives a claim the declared volume attributes class.
+    ModifyClaim {
+        /// The name of the claim.
+        claim: String,
+        declared: DeclaredVolume,
     },
     /// Deletes a claim and its data.
     DeleteClaim {
@@ -85,12 +94,7 @@ pub enum Step {
         uid: String,
     },
     /// Creates the `StatefulSet` of a node, with the template of its pool.
-    CreateStatefulSet {
-        seat: Seat,
-        name: String,
-        /// Where the pod may run until its node has joined.
-        placement: Option<Placement>,
-    },
+    CreateStatefulSet { seat: Seat, name: String, own: NodeRecord },
     /// Starts or stops the pod of a `StatefulSet`.
     ScaleStatefulSet {
         seat: Seat,
@@ -100,29 +104,35 @@ pub enum Step {
     },
     /// Lets the next pod of a node that has joined run wherever its pool may.
     ClearPlacement { seat: Seat, name: String },
+    /// Lets the `StatefulSet` of a node keep an earlier template, or gives it that of its pool again.
+    KeepTemplate {
+        seat: Seat,
+        name: String,
+        /// The hash of the earlier template.
+        inputs: Option<String>,
+    },
+    /// Creates a pod that shows whether the next pod of a node would start.
+    CreatePreflight { seat: Seat, pod: String, place: PreflightPlace },
+    DeletePreflight {
+        pod: String,
+        /// The UID of the pod.
+        uid: String,
+    },
     /// Switches a pool's `StatefulSets` to the template of other inputs. This restarts no pods.
     SwitchTemplate {
         pool: String,
         /// The hash of the inputs.
         to: String,
     },
-    /// Rolls a change back to the last good template. The hash of the change is recorded, so that
-    /// it is not retried.
+    /// Rolls a change back to the last good template. The change is recorded, so that it is not retried.
     RollBackTemplate {
         pool: String,
-        /// The hash of the change.
-        failed: String,
+        failed: FailedChange,
         /// The hash of the last good template.
         back_to: String,
     },
     /// Records the current template as the rollback target.
-    RecordGoodTemplate {
-        pool: String,
-        /// The hash of the template.
-        inputs: String,
-        /// The cluster version with which its pods are ready.
-        cluster_version: u32,
-    },
+    RecordGoodTemplate { pool: String, good: GoodTemplate },
     /// Removes the rollback target, because pods crash with it.
     ForgetGoodTemplate { pool: String },
     /// Changes an annotation of a pool's `StatefulSets`, so that they try to create their missing pods at
@@ -240,8 +250,16 @@ pub enum Step {
 pub enum DrainReason {
     /// Its pool has more nodes than declared.
     Surplus,
-    /// Its volume is a disk of a cordoned machine.
+    /// Its volume is a disk of a machine that is about to be drained, or has been tainted for too long.
     Cordoned,
+    /// The declared pod cannot run where its volume is.
+    Displaced,
+    /// Its claim is being deleted.
+    ClaimDeleted,
+    /// The spec declares another class or a smaller size than its claim has.
+    VolumeChanged,
+    /// The node responds, but its pod has not served clients for too long.
+    NotReady,
     /// The node has been unreachable for too long.
     Unreachable,
     /// The claim is lost, and a new node runs in the pod.
@@ -297,6 +315,7 @@ impl Step {
                 | Self::RollBackTemplate { pool, .. },
                 _,
             ) if self.pool_of_template() == Some(pool) => true,
+            (Self::KeepTemplate { seat, .. }, _) => self.pool_of_template() == Some(&seat.pool),
             (Self::MarkDrained { node, .. }, Self::Remove { node: own, .. })
             | (Self::UnmarkDrained { node, .. }, Self::Undrain { node: own, .. }) => node == own,
             // It cannot be undone.
@@ -305,12 +324,25 @@ impl Step {
         }
     }
 
+    /// The pool in whose `StatefulSets` this step only records something, and the note.
+    pub fn template_note(&self, now: i64) -> Option<(&str, TemplateNote)> {
+        Some(match self {
+            Self::SwitchTemplate { pool, to } => (pool, TemplateNote::Tried(to.clone())),
+            Self::RollBackTemplate { pool, failed, .. } => (pool, TemplateNote::Failed(failed.clone())),
+            Self::RecordGoodTemplate { pool, good } => (pool, TemplateNote::Good(good.clone())),
+            Self::ForgetGoodTemplate { pool } => (pool, TemplateNote::NotGood),
+            Self::RetryPods { pool } => (pool, TemplateNote::Retried(now)),
+            _ => return None,
+        })
+    }
+
     /// The pool whose template this step writes to `StatefulSets`.
     fn pool_of_template(&self) -> Option<&String> {
         match self {
             Self::CreateStatefulSet { seat, .. }
             | Self::ScaleStatefulSet { seat, .. }
-            | Self::ClearPlacement { seat, .. } => Some(&seat.pool),
+            | Self::ClearPlacement { seat, .. }
+            | Self::KeepTemplate { seat, .. } => Some(&seat.pool),
             Self::SwitchTemplate { pool, .. }
             | Self::RollBackTemplate { pool, .. }
             | Self::RetryPods { pool }
@@ -330,11 +362,15 @@ impl Step {
             Self::UnmarkDrained { .. } => "unmark-drained",
             Self::MarkRemoved { .. } => "mark-removed",
             Self::GrowClaim { .. } => "grow-claim",
+            Self::ModifyClaim { .. } => "modify-claim",
             Self::DeleteClaim { .. } => "delete-claim",
             Self::DeletePendingClaim { .. } => "delete-pending-claim",
             Self::ScaleStatefulSet { .. } => "scale-stateful-set",
             Self::CreateStatefulSet { .. } => "create-stateful-set",
             Self::ClearPlacement { .. } => "clear-placement",
+            Self::KeepTemplate { .. } => "keep-template",
+            Self::CreatePreflight { .. } => "create-preflight",
+            Self::DeletePreflight { .. } => "delete-preflight",
             Self::SwitchTemplate { .. } => "switch-template",
             Self::RollBackTemplate { .. } => "roll-back-template",
             Self::RecordGoodTemplate { .. } => "record-good-template",
@@ -376,9 +412,13 @@ impl fmt::Display for Step {
             Self::MarkRemoved { claim, node } => {
                 write!(f, "mark claim {claim} as that of the removed node {node}")
             }
-            Self::GrowClaim { claim, from, to } => {
+            Self::GrowClaim { claim, from, to, .. } => {
                 let [from, to] = [*from, *to].map(ByteQuantity::from);
                 write!(f, "grow claim {claim} from {from} to {to}")
+            }
+            Self::ModifyClaim { claim, declared } => {
+                let class = declared.attributes_class.as_deref().unwrap_or_default();
+                write!(f, "give claim {claim} the volume attributes class {class}")
             }
             Self::DeleteClaim { claim, unchecked: true, .. } => {
                 write!(f, "delete claim {claim} with its cluster")
@@ -392,8 +432,8 @@ impl fmt::Display for Step {
             Self::DeletePendingClaim { claim, .. } => {
                 write!(f, "delete claim {claim}, which has no volume and another storage class than declared")
             }
-            Self::CreateStatefulSet { name, placement: None, .. } => write!(f, "create StatefulSet {name}"),
-            Self::CreateStatefulSet { name, placement: Some(placement), .. } => {
+            Self::CreateStatefulSet { name, own, .. } => {
+                let Some(placement) = &own.placement else { return write!(f, "create StatefulSet {name}") };
                 let replaced: Vec<&str> = placement.replaces.iter().map(String::as_str).collect();
                 match replaced.is_empty() {
                     true => write!(f, "create StatefulSet {name} for a better spread"),
@@ -404,12 +444,20 @@ impl fmt::Display for Step {
                 write!(f, "scale StatefulSet {name} to {}", counted(*to, "pod"))
             }
             Self::ClearPlacement { name, .. } => write!(f, "remove the placement from StatefulSet {name}"),
+            Self::KeepTemplate { name, inputs: Some(inputs), .. } => {
+                write!(f, "keep template {inputs} in StatefulSet {name}")
+            }
+            Self::KeepTemplate { name, inputs: None, .. } => {
+                write!(f, "give StatefulSet {name} the template of its pool")
+            }
+            Self::CreatePreflight { pod, .. } => write!(f, "create pod {pod} to try the change"),
+            Self::DeletePreflight { pod, .. } => write!(f, "delete pod {pod}"),
             Self::SwitchTemplate { pool, to } => write!(f, "switch pool {pool} to template {to}"),
             Self::RollBackTemplate { pool, failed, back_to } => {
-                write!(f, "roll back pool {pool} from template {failed} to {back_to}")
+                write!(f, "roll back pool {pool} from template {} to {back_to}", failed.inputs)
             }
-            Self::RecordGoodTemplate { pool, inputs, .. } => {
-                write!(f, "record template {inputs} of pool {pool} as good")
+            Self::RecordGoodTemplate { pool, good } => {
+                write!(f, "record template {} of pool {pool} as good", good.inputs)
             }
             Self::ForgetGoodTemplate { pool } => {
                 write!(f, "keep no rollback target for pool {pool}: pods crash with it")
@@ -460,6 +508,10 @@ impl fmt::Display for DrainReason {
         f.write_str(match self {
             Self::Surplus => "its pool has more nodes than declared",
             Self::Cordoned => "its volume is on a cordoned machine",
+            Self::Displaced => "the declared pod cannot run where its volume is",
+            Self::ClaimDeleted => "its claim is being deleted",
+            Self::VolumeChanged => "the spec declares another volume",
+            Self::NotReady => "its pod has not been ready for too long",
             Self::Unreachable => "it has been unreachable for too long",
             Self::IdentityLost => "its claim was lost",
             Self::DiskFailing => "its disk is failing",

@@ -159,6 +159,7 @@ fn cause(facts: Facts<'_>) -> Option<(Reason, String)> {
         pods.count() < pool.replicas as usize
     });
     planned(&[Reason::VolumesMissing])
+        .or_else(|| deleted_claim(facts).map(|message| (Reason::ClaimDeleted, message)))
         .or_else(|| lost_machines(facts).map(|message| (Reason::NodesNotReady, message)))
         .or_else(|| planned(&[Reason::ObjectRejected]).filter(|_| lacks_pod))
         .or_else(|| planned(&[Reason::Fenced, Reason::RolledBack]))
@@ -171,7 +172,32 @@ fn cause(facts: Facts<'_>) -> Option<(Reason, String)> {
             let failed = restored(facts).filter(|restored| restored.reason == Reason::RestoreFailed)?;
             Some((failed.reason, failed.message))
         })
-        .or_else(|| planned(&[Reason::VolumeCannotGrow]))
+        .or_else(|| missing_class(facts).map(|message| (Reason::StorageClassMissing, message)))
+        .or_else(|| planned(&[Reason::VolumeCannotGrow, Reason::VolumeCannotChange]))
+}
+
+fn deleted_claim(facts: Facts<'_>) -> Option<String> {
+    let claim = facts.found.observed.deleted_claims_in_use().next()?;
+    Some(format!(
+        "claim {} is being deleted, so its data is lost if {} stops: until that node is replaced, it does not \
+         restart and the cluster does not hibernate; to keep the data in any case, set the reclaim policy of its \
+         volume to Retain",
+        claim.name,
+        facts.intent.pod_name(&claim.seat)
+    ))
+}
+
+fn missing_class(facts: Facts<'_>) -> Option<String> {
+    facts.found.observed.claims.iter().find_map(|claim| {
+        let pool = facts.intent.pool(&claim.seat.pool)?;
+        let class =
+            claim.missing_class.as_ref().filter(|class| pool.storage_class.as_ref() == Some(class))?;
+        Some(format!(
+            "there is no storage class {class:?}, so no node of pool {} can be added or replaced: create the \
+             class, or change storage.storageClassName",
+            pool.name
+        ))
+    })
 }
 
 /// The first planning problem with one of these reasons.
@@ -220,23 +246,24 @@ fn reason_of(problem: &Problem) -> Reason {
     }
 }
 
-/// The machines that Kubernetes cannot reach, with the needed pods on them. A machine counts only
-/// if its storage nodes do not respond either.
+/// The machines that are not ready, with the needed pods on them. If their nodes respond, only the kubelet has
+/// failed.
 fn lost_machines(facts: Facts<'_>) -> Option<String> {
     let observed = &facts.found.observed;
-    let responds = |pod: &Pod| {
+    let responds = |pod: &&Pod| {
         observed.data.known().and_then(|view| view.node_named(&pod.name)).is_some_and(|node| node.alive)
     };
-    let mut lost: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for pod in observed.pods.iter().filter(|pod| is_needed(facts, pod) && !responds(pod)) {
-        let Some(machine) = pod.machine.as_deref() else { continue };
-        if observed.machines.get(machine).is_some_and(|machine| !machine.ready) {
-            lost.entry(machine).or_default().push(&pod.name);
-        }
+    let mut lost: BTreeMap<&String, Vec<&Pod>> = BTreeMap::new();
+    for pod in observed.pods.iter().filter(|pod| is_needed(facts, pod) && observed.is_on_lost_machine(pod)) {
+        pod.machine.iter().for_each(|machine| lost.entry(machine).or_default().push(pod));
     }
     let lost = lost.iter().take(MAX_LISTED_MACHINES).map(|(machine, pods)| {
+        let names = pods.iter().map(|pod| pod.name.as_str()).collect::<Vec<_>>().join(" and ");
         let runs = if pods.len() == 1 { "runs" } else { "run" };
-        format!("{machine} is unreachable; {} {runs} on it", pods.join(" and "))
+        match pods.iter().any(responds) {
+            true => format!("Kubernetes reports {machine} as not ready; {names} still {runs} on it"),
+            false => format!("{machine} is unreachable; {names} {runs} on it"),
+        }
     });
     let message = lost.collect::<Vec<_>>().join("; ");
     (!message.is_empty()).then_some(message)
@@ -383,13 +410,19 @@ fn health(facts: Facts<'_>, others: &[Finding], progress: &Progress) -> Finding 
     say(ConditionStatus::True, Reason::AsDeclared, message)
 }
 
-/// The condition `Degraded`, if the cluster is not ready because of it. A volume that cannot grow
+/// The condition `Degraded`, if the cluster is not ready because of it. A volume that cannot change
 /// still works, and so does an overloaded cluster.
 fn broken(findings: &[Finding]) -> Option<&Finding> {
     findings.iter().find(|finding| {
         finding.type_ == ConditionType::Degraded
             && finding.status == ConditionStatus::True
-            && !matches!(finding.reason, Reason::VolumeCannotGrow | Reason::Overloaded)
+            && !matches!(
+                finding.reason,
+                Reason::VolumeCannotGrow
+                    | Reason::VolumeCannotChange
+                    | Reason::StorageClassMissing
+                    | Reason::Overloaded
+            )
     })
 }
 
@@ -405,6 +438,7 @@ fn summary(facts: Facts<'_>, others: &[Finding], progress: &Progress, health: &F
     };
     let rest = Some(health)
         .filter(|health| health.status != ConditionStatus::True)
+        .or_else(|| others.iter().find(|finding| finding.reason == Reason::StorageClassMissing))
         .or_else(|| failing(ConditionType::Balanced, |reason| reason == Reason::Rebalancing))
         .or_else(|| failing(ConditionType::BackedUp, |reason| reason != Reason::NoBackups));
     match broken(others).map(cause_of).or_else(|| progress.cause()).or_else(|| rest.map(cause_of)) {

@@ -81,7 +81,7 @@ async fn a_cluster_is_ready_while_a_pod_waits_for_a_better_machine() {
     cluster.add_pending_pod("kv-a-3");
     let report = report(&mut cluster).await;
     assert!(report.starts_with("Nothing, False SharedMachine"), "{report}");
-    assert!(report.contains("add a machine with room for kv-a-3-0"), "{report}");
+    assert!(report.contains("kv-a-3-0 is pending, because it cannot be scheduled: no room"), "{report}");
     for (type_, expected) in [(Ready, "True"), (Degraded, "False"), (Reconciling, "False Idle")] {
         assert!(cluster.condition(type_).starts_with(expected), "{}", cluster.condition(type_));
     }

@@ -16,7 +16,7 @@ fn make_invalid(cluster: &mut TestCluster) {
 }
 
 fn start_update(cluster: &mut TestCluster) {
-    change_image(&mut cluster.resource);
+    begin_update(&mut cluster.resource, &mut cluster.pods);
     remove_leaders(&cluster.admin);
     cluster.admin.script.lock().can_restart.can_restart = true;
 }
@@ -46,7 +46,7 @@ async fn a_new_pod_is_not_marked_in_place_of_a_dead_one() {
 }
 
 #[tokio::test]
-async fn a_replacement_has_its_placement_until_the_old_node_is_drained() {
+async fn a_replacement_has_its_placement_until_the_old_pod_is_gone() {
     let mut cluster = TestCluster::in_three_zones().await;
     let is_restricted =
         |cluster: &TestCluster, set| cluster.set(set).unwrap().to_string().contains("DoNotSchedule");
@@ -59,6 +59,9 @@ async fn a_replacement_has_its_placement_until_the_old_node_is_drained() {
     cluster.reconcile().await;
     assert_eq!(cluster.admin.script.lock().orders, [format!("drain {}", node(1))]);
     cluster.admin.script.lock().status.nodes[1].entry.as_mut().unwrap().set_state(v1::NodeState::Draining);
+    assert!(!cluster.reconcile().await.contains("ClearPlacement"));
+    cluster.admin.script.lock().status.nodes.remove(1);
+    cluster.pods.remove(1);
     assert!(cluster.reconcile().await.contains("ClearPlacement"));
     assert!(!is_restricted(&cluster, "kv-a-3"));
     assert!(!cluster.reconcile().await.contains("ClearPlacement"));
@@ -148,7 +151,7 @@ async fn repair_status_and_budget_continue_with_the_last_valid_spec() {
     let mut cluster = TestCluster::in_three_zones().await;
     let min_available =
         |cluster: &TestCluster| cluster.server.object(BUDGET).unwrap()["spec"]["minAvailable"].clone();
-    start_update(&mut cluster);
+    change_image(&mut cluster.resource);
     cluster.resource.spec.pools[0].replicas = Some(5);
     make_invalid(&mut cluster);
     assert_eq!(writes(&cluster.reconcile().await), ["POST event Invalid", &format!("PATCH {PATH}/status")]);
@@ -158,7 +161,10 @@ async fn repair_status_and_budget_continue_with_the_last_valid_spec() {
 
     cluster.silence(1);
     cluster.reconcile().await;
-    assert_eq!(min_available(&cluster), 3);
+    assert!(
+        cluster.server.object(BUDGET).unwrap()["status"]["disruptedPods"].is_object(),
+        "evictions are held"
+    );
     assert_eq!(cluster.status()["nodes"][1]["state"], "Lost");
     assert!(cluster.set("kv-a-3").unwrap()["spec"].to_string().contains("trilith-node:1"));
     assert_eq!(cluster.status()["operation"]["kind"], "Repair");

@@ -4,8 +4,8 @@ use super::*;
 
 #[tokio::test]
 async fn a_pod_is_restarted_only_when_the_data_plane_allows_it() {
-    let (server, admin, pods, mut resource, now) = settled(3).await;
-    change_image(&mut resource);
+    let (server, admin, mut pods, mut resource, now) = settled(3).await;
+    begin_update(&mut resource, &mut pods);
     admin.script.lock().can_restart = v1::CanRestartResponse {
         can_restart: false,
         blocking: vec![4],
@@ -27,6 +27,37 @@ async fn a_pod_is_restarted_only_when_the_data_plane_allows_it() {
         ["DELETE /api/v1/namespaces/shop/pods/kv-a-1-0"],
         "one pod, and not the metadata leader"
     );
+}
+
+#[tokio::test]
+async fn a_preflight_pod_is_created_before_the_template_changes() {
+    let (server, _admin, pods, mut resource, now) = settled(3).await;
+    change_image(&mut resource);
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
+    let requests = server.take_requests();
+    assert!(!requests.contains("DELETE") && !requests.contains("statefulsets"), "{requests}");
+    let preflight = server.object(&format!("{PODS}/kv-a-1-preflight")).unwrap();
+    assert_eq!(preflight["spec"]["containers"][0]["image"], "trilith-node:2");
+}
+
+#[tokio::test]
+async fn no_pod_is_stopped_whose_claim_was_just_deleted() {
+    for hibernates in [false, true] {
+        let (server, admin, mut pods, mut resource, now) = settled(3).await;
+        begin_update(&mut resource, &mut pods);
+        resource.spec.hibernate = if hibernates { crds::Switch::Enabled } else { crds::Switch::Disabled };
+        remove_leaders(&admin);
+        admin.script.lock().can_restart.can_restart = true;
+        let context = context(&server, pods, claims(&server));
+        let deleted = json!({ "metadata": { "deletionTimestamp": "2026-01-02T00:00:00Z" } });
+        server.change(&format!("{CLAIMS}/data-kv-a-1-0"), &deleted);
+        reconcile_at(&resource, &context, now).await.unwrap();
+        assert!(!server.take_requests().contains(&format!("DELETE {PODS}/kv-a-1-0")));
+        assert_eq!(server.object(&format!("{SETS}/kv-a-1")).unwrap()["spec"]["replicas"], 1);
+        assert!(
+            server.object(PATH).unwrap()["status"].to_string().contains("data-kv-a-1-0 is being deleted")
+        );
+    }
 }
 
 #[tokio::test]
@@ -52,23 +83,21 @@ async fn a_pod_is_restarted_only_if_its_replacement_is_admitted() {
 async fn a_missing_pod_is_retried_and_reported_with_the_event_about_it() {
     let denied = "the webhook denied the request";
     let unknown = "a dry run admits it";
-    for (pod, age, expected) in [("kv-a-2-0", 1, denied), ("kv-a-2-0", 60, unknown), ("kv-a-1-0", 1, unknown)]
-    {
+    for (age, expected) in [(1, denied), (60, unknown)] {
         let (server, _admin, mut pods, mut resource, now) = settled(3).await;
         pods.pop();
-        let message = format!("create Pod {pod} in StatefulSet kv-a-2 failed error: {denied}");
         let at = (now - Duration::from_secs(age)).to_string();
-        let event = json!({ "metadata": {}, "involvedObject": {}, "message": message, "lastTimestamp": at });
+        let event = json!({ "metadata": {}, "involvedObject": {}, "message": denied, "lastTimestamp": at });
         server.seed("/api/v1/namespaces/shop/events/failed", &event);
         for seconds in [0, 9, 10, 11] {
             let context = context(&server, pods.clone(), claims(&server));
             reconcile_at(&resource, &context, now + Duration::from_secs(seconds)).await.unwrap();
             resource.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();
-            let is_retried = server.object(SET).unwrap()["metadata"]["annotations"][RETRIED_AT].is_string();
+            let is_retried = stored_update(&server).record.retried_at.is_some();
             assert_eq!(is_retried, seconds >= 10, "after {seconds} s");
         }
         let status = server.object(PATH).unwrap()["status"].to_string();
-        assert!(status.contains(&format!("kv-a-2-0 cannot be created: {expected}")), "{pod} {age}: {status}");
+        assert!(status.contains(&format!("kv-a-2-0 cannot be created: {expected}")), "{age}: {status}");
     }
 }
 
@@ -92,8 +121,8 @@ async fn a_fence_is_recorded_before_the_pod_is_restarted() {
 
 #[tokio::test]
 async fn no_pod_is_restarted_while_it_has_leaders() {
-    let (server, admin, pods, mut resource, now) = settled(3).await;
-    change_image(&mut resource);
+    let (server, admin, mut pods, mut resource, now) = settled(3).await;
+    begin_update(&mut resource, &mut pods);
     admin.script.lock().can_restart =
         v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
     admin.script.lock().leaders_left = 3;
@@ -110,8 +139,8 @@ async fn no_pod_is_restarted_while_it_has_leaders() {
 
 #[tokio::test]
 async fn no_pod_is_restarted_while_another_one_terminates() {
-    let (server, admin, pods, mut resource, now) = settled(3).await;
-    change_image(&mut resource);
+    let (server, admin, mut pods, mut resource, now) = settled(3).await;
+    begin_update(&mut resource, &mut pods);
     remove_leaders(&admin);
     admin.script.lock().can_restart =
         v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };

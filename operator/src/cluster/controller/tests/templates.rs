@@ -6,21 +6,16 @@ use super::*;
 /// declared at the same time.
 #[tokio::test]
 async fn the_last_good_template_is_recorded_before_it_is_replaced() {
-    let (server, admin, pods, mut resource, now) = settled(3).await;
+    let (server, admin, mut pods, mut resource, now) = settled(3).await;
     remove_leaders(&admin);
-    let annotations = |server: &ApiServer| server.object(SET).unwrap()["metadata"]["annotations"].clone();
-    let good = annotations(&server)[GOOD_INPUTS].clone();
-    assert!(good.is_string());
+    let good = stored_update(&server).record.good.unwrap();
     // As if it had not been recorded yet.
-    server.change(
-        SET,
-        &json!({ "metadata": { "annotations": { GOOD_INPUTS: "older", GOOD_TEMPLATE: "{}" } } }),
-    );
-    change_image(&mut resource);
+    server.change(SET, &json!({ "metadata": { "annotations": { UPDATE: "{}" } } }));
+    begin_update(&mut resource, &mut pods);
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
-    let recorded = annotations(&server);
-    assert_eq!(recorded[GOOD_INPUTS], good);
-    assert!(recorded[GOOD_TEMPLATE].as_str().unwrap().contains("trilith-node:1"));
+    let recorded = stored_update(&server);
+    assert_eq!(recorded.record.good, Some(good));
+    assert_eq!(stateful_sets::image(&recorded.good_template.unwrap()), Some("trilith-node:1"));
     let image = server.object(SET).unwrap()["spec"]["template"]["spec"]["containers"][0]["image"].clone();
     assert_eq!(image, "trilith-node:2", "the new template is active");
 }
@@ -110,8 +105,9 @@ fn a_first_version_that_was_never_healthy_is_dropped_with_the_next_change() {
 #[test]
 fn an_image_change_that_reached_some_pools_is_rolled_back_in_all() {
     let set = |image: &str| -> Arc<StatefulSet> {
-        let good = json!({ "spec": { "containers": [{ "name": "node", "image": image }] } }).to_string();
-        let set = json!({ "metadata": { "annotations": { GOOD_TEMPLATE: good } } });
+        let good = json!({ "spec": { "containers": [{ "name": "node", "image": image }] } });
+        let set =
+            json!({ "metadata": { "annotations": { UPDATE: json!({ "goodTemplate": good }).to_string() } } });
         Arc::new(serde_json::from_value(set).unwrap())
     };
     let first = |pool: &str| Seat { pool: pool.to_owned(), ordinal: 0 };

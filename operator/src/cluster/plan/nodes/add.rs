@@ -6,10 +6,11 @@
 use crds::conditions::Reason;
 
 use super::candidate::{Progress, failed_machine, is_unusable, progress};
+use super::defect::failures_in_a_row;
 use super::roster::{Member, Roster};
 use super::{Changes, clean_up, spread};
 use crate::cluster::intent::PoolIntent;
-use crate::cluster::observed::{Placement, Seat};
+use crate::cluster::observed::{NodeRecord, Placement, Seat};
 use crate::cluster::plan::create::start_node;
 use crate::cluster::plan::{Operation, Problem, admission};
 
@@ -130,6 +131,9 @@ fn fulfil(
     if failed.is_empty() {
         return advance_candidates(roster, &request, unused, changes);
     }
+    // One that responds may join after all. If it does, no further machine is needed.
+    let empty = failed.iter().filter_map(|seat| roster.observed.pod(seat)).filter(|pod| pod.can_join());
+    changes.joins.extend(empty.map(|pod| pod.name.clone()));
     let mut placement = request.placement.unwrap_or_default();
     placement.max_per_machine = Some(1);
     placement.avoids.extend(failed.into_iter().map(|seat| roster.intent.pod_name(seat)));
@@ -153,7 +157,7 @@ fn advance_candidates(
         taken.partition(|seat| observed.sets.contains_key(seat));
     let mut response = Response::default();
     for seat in &started {
-        changes.steps.extend(start_node(intent, observed, seat, None));
+        changes.steps.extend(start_node(intent, observed, seat, NodeRecord::default()));
         let empty = observed.pod(seat).filter(|pod| pod.can_join());
         changes.joins.extend(empty.map(|pod| pod.name.clone()));
         match progress(roster, seat) {
@@ -181,15 +185,21 @@ fn start(
     changes: &mut Changes,
 ) -> Result<(), Problem> {
     let Roster { intent, observed, .. } = *roster;
-    if let Some(problem) = admission::rejected_pod(intent, observed, &seat.pool) {
-        return Err(problem);
-    }
-    if let Some(missing) = observed.missing_pod(&seat.pool) {
+    if let Some(missing) = observed.missing_pod(&seat.pool).filter(|missing| roster.waits_for(missing)) {
+        if let Some(problem) = admission::rejected_pod(intent, observed, &seat.pool) {
+            return Err(problem);
+        }
         changes.wait(request.operation, format!("{} does not exist yet", intent.pod_name(&missing.seat)));
         return Ok(());
     }
     let switch = admission::admit_node(intent, observed, request.pool, seat)?;
-    let steps = start_node(intent, observed, seat, request.placement.as_ref());
+    let failures = roster.members.iter().map(|member| failures_in_a_row(observed, member));
+    let own = NodeRecord {
+        placement: request.placement.clone(),
+        failed_predecessors: failures.max().unwrap_or(0),
+        ..NodeRecord::default()
+    };
+    let steps = start_node(intent, observed, seat, own);
     changes.act(request.operation, switch.into_iter().chain(steps));
     Ok(())
 }
@@ -206,6 +216,7 @@ fn repeated_failures(roster: &Roster<'_>) -> Option<Problem> {
 }
 
 fn with_purpose(problem: Problem, replaced: Option<&Member<'_>>) -> Problem {
-    let Some(member) = replaced else { return problem };
-    Problem { message: format!("{} cannot be replaced: {}", member.node.name, problem.message), ..problem }
+    let Some(Member { node, leaves: Some(why), .. }) = replaced else { return problem };
+    let message = format!("{} must be replaced, because {why}; {}", node.name, problem.message);
+    Problem { message, ..problem }
 }

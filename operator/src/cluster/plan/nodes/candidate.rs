@@ -2,7 +2,7 @@
 
 use super::roster::Roster;
 use crate::cluster::observed::{Placement, Pod, SCHEDULING_SECONDS, Seat, Volume};
-use crate::cluster::plan::{Problem, admission};
+use crate::cluster::plan::{Problem, admission, claim_size, claims};
 
 /// After this many seconds, the provisioner of a volume is no longer waited for.
 const PROVISIONING_SECONDS: i64 = 120;
@@ -26,17 +26,14 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
     // A claim that waits for its volume keeps the pod on one machine, so a further machine would not help.
     let needs_machine = pod.is_unschedulable() && failed_machine(roster, seat).is_none();
     if needs_machine && observed.now - pod.created >= SCHEDULING_SECONDS {
-        let message = format!("add a machine with room for {name}, because {}", pod.problem);
-        return Progress::Stuck(Problem::blocked(message));
+        let message = format!("{name} is pending, because {}", pod.problem);
+        return Progress::Stuck(Problem::pending(intent, observed, pod, message));
     }
     if pod.machine.is_none() && observed.now - pod.created >= PROVISIONING_SECONDS {
-        let claim = intent.claim_name(seat);
-        let advice = observed
-            .selected_machine(seat)
-            .map(|machine| format!("; if its disk is the cause, cordon machine {machine}"));
-        let advice = advice.unwrap_or_default();
-        let message = format!("{name} waits for its volume: see the Events of claim {claim}{advice}");
-        return Progress::Stuck(Problem::blocked(message));
+        let place = observed.selected_machine(seat).map(|machine| format!(" on machine {machine}"));
+        let cause = pod.warning.as_deref().unwrap_or("Kubernetes reports no cause");
+        let message = format!("{name} waits for its volume{}: {cause}", place.unwrap_or_default());
+        return Progress::Stuck(Problem::pending(intent, observed, pod, message));
     }
     if pod.is_overdue(observed.now, intent.update.timeout) {
         return Progress::Stuck(Problem::failing(pod));
@@ -58,7 +55,9 @@ pub fn failed_machine<'a>(roster: &Roster<'a>, seat: &Seat) -> Option<&'a str> {
         Some(_) if !is_proven && !pod.problem.is_empty() => None,
         Some(machine) => {
             let is_silent = !pod.responds() && !pod.can_join();
-            (is_silent && pod.is_overdue(observed.now, intent.update.timeout)).then_some(machine)
+            let cannot_join = pod.can_join() && pod.has_run_for(intent.update.timeout, observed.now);
+            (cannot_join || (is_silent && pod.is_overdue(observed.now, intent.update.timeout)))
+                .then_some(machine)
         }
         None => {
             observed.selected_machine(seat).filter(|_| observed.now - pod.created >= PROVISIONING_SECONDS)
@@ -72,11 +71,17 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
     let Roster { intent, observed, .. } = *roster;
     let claim = observed.claim(seat);
     let pod = observed.pod(seat);
+    let pool = intent.pool(&seat.pool);
     let has_useless_claim = claim.is_some_and(|claim| match claim.volume {
         Volume::Lost => true,
+        Volume::Pending | Volume::Bound
+            if pool.is_some_and(|pool| claims::is_outdated(pool, observed, claim)) =>
+        {
+            true
+        }
         Volume::Pending => {
             pod.is_some_and(|pod| observed.is_stranded(pod))
-                || intent.pool(&seat.pool).is_some_and(|pool| claim.requested > pool.storage)
+                || pool.is_some_and(|pool| claim.requested > claim_size(pool, observed))
         }
         Volume::Bound | Volume::Restoring => observed.is_bound_to_cordoned_machine(seat),
     });
@@ -89,18 +94,18 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
     if let Some(name) = pod.and_then(|pod| pod.machine.as_ref()) {
         // The scheduler gives it the machine of a node whose pod is just restarting.
         let neighbours = roster.staying().filter(|member| member.machine == name).count();
-        let max_pods = set.placement.as_ref().and_then(|placement| placement.max_per_machine);
+        let max_pods = set.own.placement.as_ref().and_then(|placement| placement.max_per_machine);
         return max_pods.is_some_and(|max| neighbours >= max)
             || observed.machines.get(name).is_some_and(|machine| !machine.ready || machine.cordoned);
     }
     // In a quota, it would take the room of a node that restarts.
-    let missing = observed.overdue_pod(&seat.pool);
+    let missing = observed.overdue_pod(&seat.pool).filter(|missing| roster.waits_for(missing));
     if missing.is_some_and(|missing| observed.rejection(&missing.seat, &missing.inputs).is_some()) {
         return true;
     }
     // Until the timeout, an autoscaler may still provide the machine that the pod asks for.
     let is_bound = claim.is_some_and(|claim| claim.volume == Volume::Bound && claim.machines.is_some());
-    (is_bound || set.placement.as_ref() != placement)
+    (is_bound || set.own.placement.as_ref() != placement)
         && overdue.is_some_and(Pod::is_unschedulable)
         && failed_machine(roster, seat).is_none()
 }

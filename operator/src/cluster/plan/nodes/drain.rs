@@ -3,6 +3,7 @@
 //! The replicas of an unreachable node are rebuilt as soon as enough other nodes can hold them. A node that
 //! works waits for its replacement, and serves again if the others become too few.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use placement::{NodeId, NodeState};
@@ -21,7 +22,7 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
     // A node that restarts or has just joined will take replicas soon.
     let awaited: Vec<&Member<'_>> = roster.staying().filter(|member| !member.node.alive).collect();
     let mut members: Vec<&Member<'_>> = roster.members.iter().rev().collect();
-    members.sort_by_key(|member| (!member.node.alive, !member.node.is_leaving(), !member.node.disk_failing));
+    members.sort_by_cached_key(|member| drain_order(roster, member));
     for member in members {
         let node = member.node;
         let others = serving - usize::from(node.alive);
@@ -32,9 +33,14 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
             Some(DrainReason::IdentityLost) => true,
             Some(_) if node.is_leaving() => others + awaited.len() >= roster.needed_nodes(),
             Some(_) if others < roster.needed_nodes() => false,
-            Some(_) if !node.alive => true,
+            // For the other reasons, the node may only have been evicted. It needs its claim if it returns.
+            Some(DrainReason::Unreachable | DrainReason::DiskFailing | DrainReason::Surplus)
+                if !node.alive =>
+            {
+                true
+            }
             Some(_) if is_adding || !awaited.is_empty() => false,
-            Some(DrainReason::DiskFailing) => true,
+            Some(DrainReason::DiskFailing | DrainReason::NotReady | DrainReason::ClaimDeleted) => true,
             Some(_) => others >= roster.intent.nodes() as usize,
         };
         if !drains || node.state != NodeState::Drained {
@@ -47,13 +53,12 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
         }
         let Some(why) = member.leaves else { continue };
         let new = awaited.iter().find(|member| !is_down(member.node));
-        if drains {
-            drain(roster, node, why, changes);
-        } else if let Some(new) = new {
+        let advances = if drains { drain(roster, node, why, changes) } else { is_adding || new.is_some() };
+        if let Some(new) = new.filter(|_| !drains) {
             changes.wait(operation(why), format!("{} has not reported yet", new.node.name));
         }
-        changes.delays_evictions |=
-            why == DrainReason::Cordoned && node.alive && (drains || is_adding || new.is_some());
+        let is_cordoned = roster.observed.is_bound_to_cordoned_machine(&member.seat);
+        changes.empties_machine |= is_cordoned && node.alive && advances;
     }
     // A node without a seat has given its name to a new node.
     let former = view.nodes.values().filter(|node| node.is_leaving() && !node.alive);
@@ -77,7 +82,20 @@ pub fn lost_majority(roster: &Roster<'_>) -> Option<Problem> {
     Some(Problem::failing_member(roster.observed).unwrap_or(problem))
 }
 
-fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut Changes) {
+/// The sort key of the nodes. If replacements arrive one by one, the node in the place of the new one leaves first.
+/// That makes room for the next replacement, and keeps the spread.
+fn drain_order(roster: &Roster<'_>, member: &Member<'_>) -> impl Ord + use<> {
+    let Member { node, seat, leaves, .. } = member;
+    let is_urgent =
+        matches!(leaves, Some(DrainReason::Cordoned | DrainReason::ClaimDeleted | DrainReason::NotReady));
+    let in_pool = roster.members.iter().filter(|other| other.seat.pool == seat.pool).count();
+    let has_surplus = in_pool > roster.intent.replicas(&seat.pool) as usize;
+    let place = Reverse((is_urgent, has_surplus, roster.colocation(member)));
+    (!node.alive, !node.is_leaving(), !node.disk_failing, place)
+}
+
+/// Returns false if the drain cannot go on.
+fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut Changes) -> bool {
     let view = roster.view;
     let name = node.name.clone();
     match node.state {
@@ -92,7 +110,7 @@ fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut C
             // In these cases, another problem names the cause.
             let lacks_nodes = view.serving_alive().count() < roster.needed_nodes();
             if lacks_nodes || held().any(|voters| !has_majority(view, voters)) {
-                return;
+                return false;
             }
             // A balanced cluster has no move left to make.
             if held().next().is_some() && view.balanced {
@@ -100,14 +118,17 @@ fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut C
                     "the other nodes have no room for the replicas of {name}: raise storage.size, their memory, \
                      or the replicas of a pool"
                 )));
-            } else {
-                changes.wait(
-                    operation(why),
-                    format!("{} on {name} must be moved", counted(node.replicas, "replica")),
-                );
+                return false;
             }
+            // A leader sends the new replicas their data. One on a broken machine may not reach them, or DNS.
+            if why == DrainReason::NotReady && (node.leaders > 0 || view.meta_leader == Some(node.id)) {
+                changes.steps.push(Step::TransferLeaders { node: node.id, name: name.clone() });
+            }
+            let replicas = counted(node.replicas, "replica");
+            changes.wait(operation(why), format!("{replicas} on {name} must be moved"));
         }
     }
+    true
 }
 
 /// Records that the claim of a node has no data any more. The node may have failed before its claim got the label.

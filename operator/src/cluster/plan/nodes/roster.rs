@@ -6,7 +6,7 @@ use placement::NodeId;
 
 use super::defect::defect;
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Machine, ObservedCluster, Seat};
+use crate::cluster::observed::{Identity, Machine, MissingPod, ObservedCluster, Seat};
 use crate::cluster::plan::DrainReason;
 use crate::dataplane::{ClusterView, NodeView};
 
@@ -104,6 +104,13 @@ impl<'a> Roster<'a> {
                 && self.members.iter().all(|member| member.machine != *name)
         });
         free.map(|(_, machine)| machine)
+    }
+
+    /// Whether a new pod of a pool has to wait for a missing one. It would be rejected too, or take the room of that
+    /// in a quota. Neither holds if the missing pod has an earlier template, and its replacement can run.
+    pub fn waits_for(&self, missing: &MissingPod) -> bool {
+        !self.observed.keeps_template(&missing.seat)
+            || self.free_machines(&missing.seat.pool).next().is_none()
     }
 
     /// The seat for a further node of a pool.

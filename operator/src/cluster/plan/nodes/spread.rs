@@ -12,6 +12,7 @@ use super::candidate::failed_machine;
 use super::roster::{Colocation, Member, Roster};
 use crate::cluster::intent::PoolIntent;
 use crate::cluster::observed::Placement;
+use crate::cluster::plan::DrainReason;
 
 /// A better place for a node.
 pub struct Improvement {
@@ -81,7 +82,7 @@ fn is_machine_suspect(roster: &Roster<'_>, member: &Member<'_>) -> bool {
     let observed = roster.observed;
     let has_other_cause =
         observed.pod(&member.seat).is_some_and(|pod| pod.crashed_after.is_some() || pod.never_ran);
-    let is_silent = !member.node.alive && !has_other_cause;
+    let is_silent = (!member.node.alive || member.leaves == Some(DrainReason::NotReady)) && !has_other_cause;
     let has_failed_again =
         roster.candidates.iter().any(|seat| failed_machine(roster, seat) == Some(member.machine));
     // From another zone, the node would move back for a better spread.

@@ -5,7 +5,6 @@ use crds::cluster::Retention;
 use insta::assert_snapshot;
 
 use super::world::{BrokenDisk, GIB, World, id, intent, pool};
-use crate::cluster::objects::disruption_budget::min_available;
 use crate::cluster::plan::{Operation, Step};
 
 /// Three nodes with local volumes.
@@ -40,7 +39,7 @@ fn every_lost_machine_leads_to_a_healthy_cluster_or_to_a_clear_message() {
             world.lose("kv-a-2-0", 400);
             let steps = world.run_for_an_hour();
             assert_eq!(steps.matches("create StatefulSet").count(), 1, "{steps}");
-            assert_eq!(world.plan().to_string().contains("add a machine"), !has_room, "{steps}");
+            assert_eq!(world.plan().to_string().contains("cannot be scheduled"), !has_room, "{steps}");
             assert_eq!(world.view().under_replicated == 0, has_room, "{steps}");
             // The lost machine is the only one in its zone, so it gets a node again.
             world.restore_machines();
@@ -59,7 +58,7 @@ fn a_lost_zone_with_two_nodes_is_repaired() {
     world.lose("kv-a-4-0", 400);
     let steps = world.run(100);
     assert_eq!(world.view().tombstones, [id(2), id(5)].into(), "{steps}");
-    assert!(world.plan().to_string().contains("add a machine"), "{steps}");
+    assert!(world.plan().to_string().contains("cannot be scheduled"), "{steps}");
     // No machine is added, so the new nodes share the remaining ones.
     let steps = world.run_for_an_hour();
     assert_eq!(world.view().serving_alive().count(), 5, "{steps}");
@@ -101,15 +100,13 @@ fn a_kept_claim_does_not_block_a_repair() {
 #[test]
 fn the_budget_allows_no_eviction_until_the_replicas_have_left_a_cordoned_machine() {
     let mut world = local(4);
-    world.cordon("m2");
-    world.draining.insert("m2".to_owned());
+    world.drain_machine("m2");
     for _ in 0..20 {
         world.advance();
         assert_eq!(world.view().under_replicated, 0, "{}", world.transcript);
     }
     assert_snapshot!(world.run(100));
     world.assert_healthy_on(&["m1", "m3", "m4"]);
-    assert_eq!(min_available(&world.observed, &world.plan()), 2);
 }
 
 /// Otherwise the machine could never be restarted.
@@ -118,7 +115,9 @@ fn a_node_that_cannot_be_replaced_may_be_evicted() {
     let mut world = local(3);
     world.cordon("m2");
     world.run(100);
-    assert_eq!(min_available(&world.observed, &world.plan()), 2);
+    assert!(world.plan().holds_evictions, "an autoscaler may still add a machine");
+    world.wait(300);
+    assert!(!world.plan().holds_evictions);
     world.drain_machine("m2");
     world.run_for_an_hour();
     world.restore_machines();
@@ -254,7 +253,7 @@ fn only_three_machines_are_tried_if_new_pods_fail_everywhere() {
     world.cut_off.extend((3..=9).map(|number| format!("m{number}")));
     let steps = world.run_for_an_hour();
     assert_eq!(steps.matches("create StatefulSet").count(), 3, "{steps}");
-    assert!(world.plan().to_string().contains("cordon machine"), "{steps}");
+    assert!(world.plan().to_string().contains("did not become ready in time on machine m4"), "{steps}");
 }
 
 #[test]
@@ -285,7 +284,7 @@ fn an_unbound_claim_is_created_again_with_a_lower_size() {
     world.intent.pools[0].storage = 5 * GIB;
     world.run(100);
     let sizes: Vec<u64> = world.observed.claims.iter().map(|claim| claim.requested / GIB).collect();
-    assert_eq!(sizes, [10, 10, 10, 5]);
+    assert_eq!(sizes, [5; 4], "the other nodes are replaced");
 }
 
 /// The new volume can be on the same machine.
@@ -336,7 +335,10 @@ fn a_failing_disk_that_cannot_be_drained_is_reported_with_the_cause() {
     world.node_mut("kv-a-1-0").disk_failing = true;
     world.run_for_an_hour();
     let plan = world.plan().to_string();
-    assert!(plan.contains("kv-a-1-0 cannot be replaced: add a machine"), "{plan}");
+    assert!(
+        plan.contains("kv-a-1-0 must be replaced, because its disk is failing; kv-a-3-0 is pending"),
+        "{plan}"
+    );
 
     world.full.clear();
     world.drains_end = false;
@@ -396,10 +398,14 @@ fn a_pending_replacement_gives_up_the_room_that_a_majority_needs() {
 fn a_volume_that_is_not_provisioned_is_named_and_stops_nothing() {
     let mut world = with_pending_replacement();
     world.pod_mut("kv-a-3-0").problem.clear();
+    world.pod_mut("kv-a-3-0").warning = Some("the quota of disks is exceeded".to_owned());
     world.wait(1_000);
     let plan = world.plan();
     assert_eq!(plan.operation, None, "{plan}");
-    assert!(plan.is_empty() && plan.to_string().contains("Events of claim data-kv-a-3-0"), "{plan}");
+    assert!(
+        plan.is_empty() && plan.to_string().contains("waits for its volume: the quota of disks is exceeded"),
+        "{plan}"
+    );
 }
 
 #[test]

@@ -147,8 +147,14 @@ fn at_rest_after(layout: Layout, sequence: &[(usize, Fault)]) -> State {
     state
 }
 
-const THREE_NODES: Layout =
-    Layout { pools: &[3], machines: 3, volumes: Volumes::Local, has_autoscaler: false, keeps_claims: false };
+const THREE_NODES: Layout = Layout {
+    pools: &[3],
+    machines: 3,
+    volumes: Volumes::Local,
+    has_autoscaler: false,
+    keeps_claims: false,
+    one_per_zone: false,
+};
 const FREE_MACHINES: Layout = Layout { machines: 5, keeps_claims: true, ..THREE_NODES };
 const FIVE_NODES: Layout = Layout { pools: &[5], machines: 5, ..THREE_NODES };
 
@@ -185,6 +191,12 @@ fn the_rule_holds_with_zonal_volumes_and_an_autoscaler() {
 #[ignore = "make test-exhaustive"]
 fn the_rule_holds_with_a_pool_for_each_zone() {
     search(Layout { pools: &[1, 1, 1], machines: 5, volumes: Volumes::Zonal, ..THREE_NODES });
+}
+
+#[test]
+#[ignore = "make test-exhaustive"]
+fn the_rule_holds_with_an_anti_affinity_by_zone() {
+    search(Layout { machines: 6, one_per_zone: true, ..THREE_NODES });
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn a_pending_pod_asks_for_a_third_machine_and_blocks_nothing() {
     let plan = world.plan();
     assert!(plan.operation.is_none() && plan.problems.is_empty(), "{plan}");
     assert!(
-        plan.to_string().contains("kv-a-2-0 shares machine m1 with another node: add a machine"),
+        plan.to_string().contains("kv-a-2-0 shares machine m1 with another node: kv-a-3-0 is pending"),
         "{plan}"
     );
 

@@ -6,7 +6,13 @@ use placement::{Move, NodeState, PartitionId};
 use super::world::{World, id, intent};
 use crate::cluster::observed::{CurrentRun, Identity};
 use crate::cluster::plan::{Template, plan};
+use crate::cluster::update::{FailedChange, FailureCause};
 use crate::dataplane::DataPlane;
+
+fn failure_of_two() -> FailedChange {
+    let message = "CrashLoopBackOff: it exited with status 1".to_owned();
+    FailedChange { inputs: "two".to_owned(), pod: "kv-a-1-0".to_owned(), cause: FailureCause::Other, message }
+}
 
 #[test]
 fn a_broken_change_affects_one_pod_and_a_corrected_one_continues() {
@@ -58,7 +64,7 @@ fn pods_waiting_for_an_image_are_recreated_when_the_pull_settings_change() {
 
     // A change that was rolled back because of the missing secret is retried and completed.
     let mut world = after_a_failed_change();
-    assert_eq!(world.observed.templates["a"].failed_inputs.as_deref(), Some("two"));
+    assert!(world.observed.templates["a"].update.failure_of("two").is_some());
     world.broken.clear();
     assert!(world.plan().is_empty(), "{}", world.plan());
     world.intent.pull = "with a secret".to_owned();
@@ -77,7 +83,7 @@ fn during_a_failing_change() -> World {
     world.intent.pools[0].inputs = "two".to_owned();
     world.run_until(50, |step| step.name() == "roll-back-template");
     let template = world.template_mut("a");
-    (template.inputs, template.failed_inputs) = ("two".to_owned(), None);
+    (template.inputs, template.update.failed) = ("two".to_owned(), None);
     assert!(world.plan().to_string().contains("roll back pool a from template two to one"));
     world
 }
@@ -95,8 +101,7 @@ fn a_pod_that_is_recreated_with_new_pull_settings_causes_no_rollback() {
 #[test]
 fn a_crashed_change_is_not_retried_with_another_pull_secret() {
     let mut world = after_a_failed_change();
-    let failed = world.observed.recorded.failed_change.as_mut().unwrap();
-    failed.problem = "CrashLoopBackOff: it exited with status 1".to_owned();
+    world.template_mut("a").update.failed = Some(failure_of_two());
     world.intent.pull = "with a secret".to_owned();
     assert!(world.plan().is_empty(), "{}", world.plan());
 }
@@ -179,7 +184,7 @@ fn nodes_that_run_out_of_memory_get_more_without_a_majority() {
     world.crashing = vec!["one".to_owned(), "two".to_owned()];
     world.run(50);
     assert_eq!(world.observed.data, DataPlane::Unknown);
-    assert_eq!(world.observed.templates["a"].good_inputs, None, "a change must not be rolled back to it");
+    assert_eq!(world.observed.good_inputs("a"), None, "a change must not be rolled back to it");
 
     world.intent.pools[0].inputs = "two".to_owned();
     world.run(50);
@@ -228,7 +233,7 @@ fn hibernated_nodes_restart_with_the_current_spec() {
     world.intent.pools[0].inputs = "two".to_owned();
     assert_eq!(world.plan().templates["a"], Template::Declared);
     let mut failed = world.observed.clone();
-    failed.templates.get_mut("a").unwrap().failed_inputs = Some("two".to_owned());
+    failed.templates.get_mut("a").unwrap().update.failed = Some(failure_of_two());
     let template = plan(&world.intent, &failed).templates["a"];
     assert_eq!(template, Template::Current, "a change that has failed is not tried on all nodes");
     world.run(50);
@@ -248,11 +253,11 @@ fn new_pods_use_the_template_that_all_pods_have() {
     world.intent.pools[0].inputs = "two".to_owned();
     world.run(80);
     let template = world.template_mut("a");
-    (template.inputs, template.failed_inputs) = ("one".to_owned(), Some("two".to_owned()));
+    (template.inputs, template.update.failed) = ("one".to_owned(), Some(failure_of_two()));
     world.run(50);
     let template = &world.observed.templates["a"];
     assert_eq!(
-        (template.inputs.as_str(), template.failed_inputs.as_deref()),
+        (template.inputs.as_str(), template.update.failed.as_ref().map(|failed| failed.inputs.as_str())),
         ("two", None),
         "the last pod became ready after all"
     );
@@ -263,7 +268,7 @@ fn a_pod_that_runs_without_becoming_ready_gets_the_last_good_template() {
     let mut world = World::settled(3);
     world.intent.pools[0].inputs = "two".to_owned();
     let template = world.template_mut("a");
-    template.failed_inputs = Some("two".to_owned());
+    template.update.failed = Some(failure_of_two());
     let pod = world.pod_mut("kv-a-2-0");
     (pod.inputs, pod.ready, pod.created) = ("two".to_owned(), false, 0);
     let plan = world.plan().to_string();
@@ -329,7 +334,7 @@ fn a_lost_machine_does_not_block_an_update_of_the_other_pods() {
     world.intent.pools[0].inputs = "two".to_owned();
     assert_snapshot!(world.run(80));
     let changed = world.observed.pods.iter().filter(|pod| pod.ready && pod.inputs == "two").count();
-    assert_eq!((changed, world.observed.templates["a"].good_inputs.as_deref()), (4, Some("two")));
+    assert_eq!((changed, world.observed.good_inputs("a").map(String::as_str)), (4, Some("two")));
 }
 
 #[test]

@@ -78,19 +78,19 @@ fn a_wrong_storage_class_is_corrected_before_there_are_volumes() {
     assert!(at("delete StatefulSet kv-a-0") < at("delete claim data-kv-a-0-0"));
     assert!(world.observed.claims.iter().all(|claim| claim.class.as_deref() == Some("fast")));
     assert!(world.observed.pods.iter().all(|pod| pod.ready));
-    // Volumes that exist are never replaced.
+    // A volume that exists is deleted only after its node was replaced.
     world.intent.pools[0].storage_class = Some("other".to_owned());
-    assert!(world.plan().is_empty(), "{}", world.plan());
+    assert!(!world.plan().to_string().contains("delete"), "{}", world.plan());
 }
 
 #[test]
-fn restored_claims_may_have_another_storage_class() {
+fn restored_claims_with_another_storage_class_are_not_deleted() {
     let mut world = World::settled(3);
     world.observed.claims.iter_mut().for_each(|claim| claim.volume = Volume::Pending);
     world.intent.pools[0].storage_class = Some("fast".to_owned());
     assert!(world.plan().to_string().contains("delete StatefulSet kv-a-0"), "{}", world.plan());
     world.observed.claims[1].volume = Volume::Restoring;
-    assert!(world.plan().is_empty(), "{}", world.plan());
+    assert!(!world.plan().to_string().contains("delete"), "{}", world.plan());
 }
 
 #[test]

@@ -5,6 +5,7 @@
 mod data_plane;
 mod invariants;
 mod kubernetes;
+mod preflights;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +15,13 @@ use crds::cluster::{RebalanceMode, Retention, SecurityMode};
 use placement::{ClusterId, Move, NodeId, PartitionId};
 use uuid::Uuid;
 
-pub use kubernetes::{BrokenDisk, DISK_ERROR, Volumes, memory};
+pub use kubernetes::{BrokenDisk, DISK_ERROR, NEW_GROUP, UNSCHEDULABLE, Volumes, memory};
 
 use crate::cluster::intent::{Intent, PoolIntent, RebalanceIntent, RepairIntent, UpdateIntent};
 use crate::cluster::observed::{
-    Identity, ObservedCluster, Placement, Pod, RecordedStatus, SCHEDULING_SECONDS, Seat,
+    Identity, ObservedCluster, Placement, Pod, PreflightPlace, RecordedStatus, SCHEDULING_SECONDS, Seat,
 };
-use crate::cluster::plan::{Plan, Restore, Step, new_pods, plan, restore_state};
+use crate::cluster::plan::{Plan, Restore, Step, new_pods, plan, restore_state, timers};
 use crate::cluster::validate::Fence;
 use crate::cluster::windows::Windows;
 use crate::dataplane::{ClusterView, DataPlane, NodeView, ProposedMove};
@@ -70,6 +71,7 @@ pub fn pool(name: &str, replicas: u32) -> PoolIntent {
         storage: 10 * GIB,
         max_storage: None,
         storage_class: None,
+        attributes_class: None,
         is_spread: true,
     }
 }
@@ -113,6 +115,18 @@ pub struct World {
     pub autoscaled_zones: BTreeSet<String>,
     /// Machines whose pods reach nothing, although Kubernetes considers them ready.
     pub cut_off: BTreeSet<String>,
+    /// Machines whose kubelet has stopped, while their containers run.
+    pub hung: BTreeSet<String>,
+    /// The pods that do not become ready, although their nodes run.
+    pub never_ready: BTreeSet<String>,
+    /// The machines that inputs with the suffix [`NEW_GROUP`] select. All other inputs select the others.
+    pub new_group: BTreeSet<String>,
+    /// Whether the pods have a required anti-affinity by zone.
+    pub one_per_zone: bool,
+    /// The storage classes that were deleted.
+    pub retired_classes: BTreeSet<String>,
+    /// Whether the API server admits preflight pods. Without them, the transcripts of updates are shorter.
+    pub admits_preflights: bool,
     /// Machines whose local disk is broken, although Kubernetes considers them ready.
     pub broken_disks: BTreeMap<String, BrokenDisk>,
     /// Machines whose pods `kubectl drain` evicts as soon as the budget allows it.
@@ -159,6 +173,12 @@ impl World {
             pool_zones: BTreeMap::new(),
             autoscaled_zones: BTreeSet::new(),
             cut_off: BTreeSet::new(),
+            hung: BTreeSet::new(),
+            never_ready: BTreeSet::new(),
+            new_group: BTreeSet::new(),
+            one_per_zone: false,
+            retired_classes: BTreeSet::new(),
+            admits_preflights: false,
             broken_disks: BTreeMap::new(),
             draining: BTreeSet::new(),
             volume_zones: BTreeMap::new(),
@@ -204,6 +224,11 @@ impl World {
     /// The plan, and the observed state with the results of its dry runs.
     pub fn plan_with_dry_runs(&self) -> (Plan, ObservedCluster) {
         let mut observed = self.observed.clone();
+        if !self.admits_preflights || self.quota.is_some() {
+            let places = [PreflightPlace::SameMachine, PreflightPlace::AnyMachine];
+            observed.rejected_preflights =
+                places.map(|place| (place, "exceeded quota, requested: 4".to_owned())).into();
+        }
         // Without a majority, the remaining nodes fail their probes.
         for pod in observed.pods.iter_mut().filter(|_| self.offline.is_some()) {
             pod.ready = false;
@@ -258,6 +283,7 @@ impl World {
     /// A machine stops responding, with all pods on it.
     pub fn lose_machine(&mut self, name: &str) {
         self.observed.machines.get_mut(name).expect("the machine").ready = false;
+        self.hung.remove(name);
     }
 
     /// Lets time pass in which nothing happens.
@@ -373,7 +399,9 @@ impl World {
             }
             None => pod.machine.is_none() && planned_at - pod.created < SCHEDULING_SECONDS,
         };
+        let preflights = self.observed.preflights.iter();
         awaits_pod
+            || preflights.filter(|preflight| !preflight.has_passed).any(|preflight| is_new(&preflight.pod))
             || self.observed.pods.iter().any(is_new)
             || self.observed != before
             || self.partitions != partitions
@@ -391,7 +419,7 @@ impl World {
             restore_hash: self.intent.restore.clone().filter(|_| is_restored).map(|sources| sources.hash),
             cluster_version: Some(view.cluster_version),
             members,
-            failed_change: self.observed.recorded.failed_change.take(),
+            timers: timers(&self.intent, &self.observed),
             ..RecordedStatus::default()
         };
     }

@@ -215,7 +215,11 @@ fn a_lost_machine_is_named_during_an_update() {
     assert_eq!(condition(&report, ConditionType::Degraded).0, ConditionStatus::False, "a restart is normal");
 
     case.found.observed.machines.get_mut("node0").unwrap().ready = false;
-    assert_eq!(case.report().summary, "Rolling: kv-a-1-0 is not ready yet", "only the kubelet is silent");
+    assert_eq!(
+        case.report().summary,
+        "NodesNotReady: Kubernetes reports node0 as not ready; kv-a-0-0 still runs on it",
+        "only the kubelet is silent"
+    );
 
     let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
     view.nodes.values_mut().find(|node| node.name == "kv-a-0-0").unwrap().alive = false;
@@ -233,7 +237,11 @@ fn a_rejected_object_is_the_reason_why_a_new_cluster_is_not_created() {
     let mut case = Case::new_cluster();
     assert_eq!(case.report().summary, "Bootstrapping: create");
     let seat = Seat { pool: "a".to_owned(), ordinal: 0 };
-    let step = Step::CreateStatefulSet { seat, name: "kv-a-0".to_owned(), placement: None };
+    let step = Step::CreateStatefulSet {
+        seat,
+        name: "kv-a-0".to_owned(),
+        own: crate::cluster::observed::NodeRecord::default(),
+    };
     let why = "exceeded quota".to_owned();
     case.outcome.blocked = Some(BlockedStep { step, why, by: BlockCause::ApiServer });
     let report = case.report();

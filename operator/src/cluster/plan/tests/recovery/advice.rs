@@ -5,13 +5,13 @@ use crds::annotations::PAUSED;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
 use kube::ResourceExt;
 
-use super::super::world::DISK_ERROR;
+use super::super::world::{DISK_ERROR, UNSCHEDULABLE};
 use super::goals;
 use super::state::{State, ZONES};
 use crate::cluster::status::survives;
 
 /// Three faults and their consequences need no more advice than this.
-const MAX_ADVICE: usize = 10;
+const MAX_ADVICE: usize = 14;
 /// The conditions that the person reads, in this order.
 const CONDITIONS: [ConditionType; 5] = [
     ConditionType::Stalled,
@@ -45,8 +45,18 @@ pub fn follow_until_healthy(state: &mut State) {
         if advises_recovery && goals::has_lost_data(world) {
             return;
         }
+        // A node that crashes cannot give up a deleted claim. A person has to save its volume.
+        let crashes_on_deleted_claim = world
+            .observed
+            .pods
+            .iter()
+            .any(|pod| pod.crashed_after.is_some() && world.observed.must_keep_pod(&pod.seat));
+        if crashes_on_deleted_claim && world.observed.data.known().is_none() {
+            assert!(shown.iter().any(|condition| condition.message.contains("reclaim policy")));
+            return;
+        }
         // The logs of a pod show whether its machine is broken.
-        let mut suspects = shown.iter().filter_map(|condition| word_after(condition, "cordon machine "));
+        let mut suspects = shown.iter().filter_map(|condition| word_after(condition, " on machine "));
         let broken =
             suspects.find(|name| goals::is_broken(world, name) && !world.observed.machines[*name].cordoned);
         let names_disk = shown.iter().any(|condition| condition.message.contains(DISK_ERROR));
@@ -80,14 +90,30 @@ fn follow(state: &mut State, condition: &Finding) -> bool {
         world.claim_quota = None;
     } else if says("exceeded quota, requested") && world.quota.is_some() {
         world.quota = None;
+    } else if let Some(claim) = word_after(condition, "to replace it anyway, delete claim ") {
+        world.claim_mut(claim).deleting = true;
+    } else if says("select it again") {
+        state.edit(|resource| resource.spec.pools[0].pod_template.spec.node_selector = None);
+    } else if says("there is no storage class") {
+        return state.change_class();
+    } else if says("once a free machine suits it") || says("on a free machine that suits the spec") {
+        let zone = ZONES
+            .into_iter()
+            .min_by_key(|zone| world.cluster().serving_alive().filter(|node| node.zone == *zone).count());
+        world.add_machine_to_new_group(zone.expect("a zone"));
     } else if ["correct the spec", "OOMKilled", "ImagePullBackOff", "a policy forbids", "a webhook denied"]
         .into_iter()
         .any(says)
     {
         state.update();
-    } else if let Some(pod) = word_after(condition, "add a machine with room for ") {
-        let zone = world.zone_for(&world.intent.seat_of(pod).expect("a pod"), ZONES.into_iter());
-        world.add_machine(&zone.expect("a machine that helps"));
+    } else if let Some(pod) = word_before(condition, &format!(" is pending, because {UNSCHEDULABLE}")) {
+        let seat = world.intent.seat_of(pod).expect("a pod");
+        let zone = world.zone_for(&seat, ZONES.into_iter());
+        world.add_machine_for(&seat, &zone.expect("a machine that helps"));
+    } else if let Some(pod) = word_before(condition, " is not restarted, because its new pod would not start")
+    {
+        let zone = world.cluster().node_named(pod).expect("a node").zone.clone();
+        world.add_machine_to_new_group(&zone);
     } else if says("uncordon") {
         world.restore_machines();
         world.settle();
@@ -96,8 +122,11 @@ fn follow(state: &mut State, condition: &Finding) -> bool {
             .pods
             .iter()
             .find(|pod| pod.machine.is_none() && says(&pod.name) && says("or add one"));
-        if let Some(zone) = named.and_then(|pod| world.zone_for(&pod.seat, ZONES.into_iter())) {
-            world.add_machine(&zone);
+        let seat = named.map(|pod| pod.seat.clone());
+        if let Some((zone, seat)) =
+            seat.and_then(|seat| Some((world.zone_for(&seat, ZONES.into_iter())?, seat)))
+        {
+            world.add_machine_for(&seat, &zone);
         }
     } else {
         return false;
@@ -106,5 +135,9 @@ fn follow(state: &mut State, condition: &Finding) -> bool {
 }
 
 fn word_after<'a>(condition: &'a Finding, text: &str) -> Option<&'a str> {
-    condition.message.split_once(text)?.1.split([' ', ',', ';']).next()
+    condition.message.split_once(text)?.1.split([' ', ',', ';', ':']).next()
+}
+
+fn word_before<'a>(condition: &'a Finding, text: &str) -> Option<&'a str> {
+    condition.message.split_once(text)?.0.rsplit(' ').next()
 }

@@ -6,7 +6,7 @@ use crds::cluster::SettingValue;
 use kube::ResourceExt;
 
 use super::super::world::{BrokenDisk, Volumes, World};
-use super::state::State;
+use super::state::{FIRST_CLASS, State};
 
 #[derive(Debug, Clone, Copy, Hash)]
 pub enum Fault {
@@ -18,13 +18,24 @@ pub enum Fault {
     CutOff(&'static str),
     /// The local disk of a machine breaks, but its kubelet works.
     BrokenDisk(&'static str, BrokenDisk),
+    /// The containers of a machine keep running.
+    HungKubelet(&'static str),
     Cordon(&'static str),
+    /// A taint that announces no drain.
+    Taint(&'static str),
     Drain(&'static str),
     /// Other pods leave no room on a free machine.
     FullMachine(&'static str),
     MachinesReturn,
     /// The claim and the pod of the newest node are deleted.
     LostVolume,
+    /// All claims are deleted while their pods run.
+    DeletedClaims,
+    /// The first storage class is deleted.
+    RetiredClass,
+    NewClass,
+    /// The first pool selects another group of machines. Only the machines from m4 on are in it.
+    NewSelector,
     /// The disk of the oldest node fails.
     FailingDisk,
     /// The operator is killed after the first step of a plan.
@@ -39,6 +50,8 @@ pub enum Fault {
     ClaimQuota,
     Update,
     MissingImage,
+    /// The pods of an update start, and then crash.
+    CrashingUpdate,
     /// The spec is changed to pods that a policy rejects.
     ForbiddenUpdate,
     /// The same, but a dry run does not show the rejection.
@@ -55,7 +68,7 @@ pub enum Fault {
     DisabledRepair,
 }
 
-pub const FAULTS: [Fault; 31] = [
+pub const FAULTS: [Fault; 38] = [
     Fault::LostMachine("m1"),
     Fault::LostMachine("m3"),
     Fault::LostMachine("m4"),
@@ -64,12 +77,18 @@ pub const FAULTS: [Fault; 31] = [
     Fault::CutOff("m2"),
     Fault::BrokenDisk("m1", BrokenDisk::Provisions),
     Fault::BrokenDisk("m3", BrokenDisk::CannotProvision),
+    Fault::HungKubelet("m2"),
     Fault::Cordon("m3"),
+    Fault::Taint("m1"),
     Fault::Drain("m1"),
     Fault::Drain("m2"),
     Fault::FullMachine("m4"),
     Fault::MachinesReturn,
     Fault::LostVolume,
+    Fault::DeletedClaims,
+    Fault::RetiredClass,
+    Fault::NewClass,
+    Fault::NewSelector,
     Fault::FailingDisk,
     Fault::OperatorKilled,
     Fault::OutOfMemory,
@@ -78,6 +97,7 @@ pub const FAULTS: [Fault; 31] = [
     Fault::ClaimQuota,
     Fault::Update,
     Fault::MissingImage,
+    Fault::CrashingUpdate,
     Fault::ForbiddenUpdate,
     Fault::UpdateForbiddenLater,
     Fault::ScaleUp,
@@ -111,6 +131,7 @@ impl Fault {
             }
             Self::LostZone(zone) => {
                 world.autoscaled_zones.remove(zone);
+                world.hung.retain(|name| machines.get(name).is_some_and(|machine| machine.zone != zone));
                 world
                     .observed
                     .machines
@@ -130,6 +151,14 @@ impl Fault {
                 require(!machines.get(name)?.cordoned)?;
                 world.cordon(name);
             }
+            Self::HungKubelet(name) => {
+                require(machines.get(name)?.ready)?;
+                world.hang_kubelet(name);
+            }
+            Self::Taint(name) => {
+                require(!machines.get(name)?.cordoned)?;
+                world.taint(name, true);
+            }
             Self::Drain(name) => {
                 require(!machines.get(name)?.cordoned)?;
                 world.drain_machine(name);
@@ -146,6 +175,28 @@ impl Fault {
                 world.restore_machines();
             }
             Self::LostVolume => world.delete_claim_and_pod(&running_nodes(world).pop()?),
+            Self::DeletedClaims => {
+                // Without a pod, a claim is gone at once.
+                require(world.observed.claims.iter().all(|claim| !claim.deleting))?;
+                world.observed.claims.iter_mut().for_each(|claim| claim.deleting = true);
+            }
+            Self::RetiredClass => {
+                require(world.retired_classes.is_empty())?;
+                world.retire_class(FIRST_CLASS);
+            }
+            Self::NewClass => require(state.change_class())?,
+            Self::NewSelector => {
+                require(world.new_group.is_empty())?;
+                let is_new = |name: &&String| {
+                    name.as_str() > "m3"
+                        && world.observed.pods.iter().all(|pod| pod.machine.as_ref() != Some(name))
+                };
+                world.new_group = machines.keys().filter(is_new).cloned().collect();
+                let selector = [("group".to_owned(), "new".to_owned())].into();
+                require(state.edit(|resource| {
+                    resource.spec.pools[0].pod_template.spec.node_selector = Some(selector);
+                }))?;
+            }
             Self::FailingDisk => {
                 world.observed.data.known()?;
                 let node =
@@ -171,6 +222,10 @@ impl Fault {
                 let image = state.update();
                 state.world.broken.push(image);
             }
+            Self::CrashingUpdate => {
+                let image = state.update();
+                state.world.crashing.push(image);
+            }
             Self::ForbiddenUpdate => {
                 let image = state.update();
                 state.world.forbidden.push(image);
@@ -179,11 +234,11 @@ impl Fault {
                 let image = state.update();
                 state.world.forbidden_later.push(image);
             }
-            Self::ScaleUp => require(scale(state, 2))?,
+            Self::ScaleUp => require(!state.layout.one_per_zone && scale(state, 2))?,
             Self::ScaleDown => require(scale(state, -2))?,
             Self::InvalidSpec => {
                 require(state.edit(|resource| {
-                    resource.spec.config = [("memory".to_owned(), SettingValue::Number(1 << 40))].into()
+                    resource.spec.config = [("memory".to_owned(), SettingValue::Number(1 << 40))].into();
                 }))?;
                 assert!(state.invalid.is_some());
             }

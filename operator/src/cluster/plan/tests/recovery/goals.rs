@@ -7,7 +7,7 @@ use crds::cluster::Retention;
 use crds::cluster::status::Survives;
 use placement::NodeId;
 
-use super::super::world::{DISK_ERROR, Volumes, World, memory};
+use super::super::world::{DISK_ERROR, NEW_GROUP, UNSCHEDULABLE, Volumes, World, memory};
 use crate::cluster::intent::PoolIntent;
 use crate::cluster::observed::{Claim, Pod};
 use crate::dataplane::NodeView;
@@ -32,7 +32,14 @@ pub fn unmet(world: &World) -> Vec<Goal> {
     let nodes: Vec<&NodeView> = world.cluster().nodes.values().collect();
     let running: Vec<&NodeView> = nodes.iter().copied().filter(|node| node.alive).collect();
     let are_all_sound = nodes.iter().all(|node| is_sound(world, node));
-    let may_replace = intent.repair.enabled || are_all_sound;
+    // After two replacements that have failed too, the operator waits for a person.
+    let has_given_up = nodes.iter().any(|node| {
+        let set = intent.seat_of(&node.name).and_then(|seat| world.observed.sets.get(&seat));
+        !node.alive
+            && set.is_some_and(|set| set.own.failed_predecessors >= 2)
+            && is_broken(world, world.observed.place_of(node).0)
+    });
+    let may_replace = (intent.repair.enabled && !has_given_up) || are_all_sound;
     let is_size_possible = intent.nodes() as usize >= REPLICAS;
     let is_complete = are_all_sound && is_size_possible && nodes.len() == intent.nodes() as usize;
 
@@ -74,15 +81,25 @@ pub fn unmet(world: &World) -> Vec<Goal> {
     };
     require("spread replicas", world.groups().iter().all(is_spread), true);
     let declared = &intent.pools[0].inputs;
-    let is_updated = world.observed.pods.iter().all(|pod| !pod.ready || pod.inputs == *declared);
+    let is_declared = |pod: &Pod| intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs == pod.inputs);
+    let is_updated = world.observed.pods.iter().all(|pod| !pod.ready || is_declared(pod));
     let are_machines_well =
         world.observed.machines.values().all(|machine| machine.ready && !machine.cordoned);
     let is_any_broken = world.observed.machines.keys().any(|name| is_broken(world, name));
     let fits = world.quota.is_none_or(|quota| world.used_memory() <= quota);
+    // A pod with a network volume needs a machine that the new selector selects.
+    let has_moved =
+        |pod: &Pod| pod.seat.pool != "a" || pod.inputs.ends_with(NEW_GROUP) == declared.ends_with(NEW_GROUP);
+    let can_move = world.observed.pods.iter().all(has_moved)
+        || (intent.repair.enabled && is_size_possible && has_room(world, &intent.pools[0]));
     require(
         "the declared template",
         is_updated,
-        works(world, declared) && are_machines_well && !is_any_broken && fits,
+        intent.pools.iter().all(|pool| works(world, &pool.inputs))
+            && are_machines_well
+            && !is_any_broken
+            && fits
+            && can_move,
     );
     let is_used = |claim: &Claim| {
         is_needed(world, claim)
@@ -134,8 +151,21 @@ fn have_majority(world: &World, counts: impl Fn(&NodeView) -> bool) -> bool {
 
 /// Whether a node can stay where it is. Without repairs, a cordon is no reason to move.
 fn is_sound(world: &World, node: &NodeView) -> bool {
-    let must_move = || world.volumes == Volumes::Local && world.observed.machines[&node.host].cordoned;
-    node.alive && !node.disk_failing && !(world.intent.repair.enabled && must_move())
+    let seat = world.intent.seat_of(&node.name).filter(|_| node.alive);
+    let Some((seat, claim)) = seat.as_ref().and_then(|seat| Some((seat, world.observed.claim(seat)?))) else {
+        return false;
+    };
+    let machine = &world.observed.machines[&node.host];
+    let pool = world.intent.pool(&seat.pool).expect("a pool");
+    let is_local = world.volumes == Volumes::Local;
+    let is_selected =
+        world.selects(&node.host, machine, &pool.name, &pool.inputs) || !works(world, &pool.inputs);
+    machine.ready
+        && !node.disk_failing
+        && !claim.deleting
+        && claim.class == pool.storage_class
+        && (is_selected || !is_local)
+        && !(world.intent.repair.enabled && is_local && machine.cordoned)
 }
 
 /// Whether a pool could get one more node, on a machine of its own.
@@ -162,23 +192,31 @@ fn has_room<'a>(world: &'a World, pool: &PoolIntent) -> bool {
     let fits_quotas =
         world.quota.is_none_or(|quota| (nodes + waiting as u32 + 1) * memory(&pool.inputs) <= quota)
             && world.claim_quota.is_none_or(|quota| claims + waiting < quota);
-    let good = observed.templates.get(&pool.name).and_then(|template| template.good_inputs.as_ref());
+    // Free machines are counted for the declared selector.
+    let selects_same = |good: &&String| good.ends_with(NEW_GROUP) == pool.inputs.ends_with(NEW_GROUP);
+    let good = observed.good_inputs(&pool.name).filter(selects_same);
     let has_template = good.into_iter().chain([&pool.inputs]).any(|inputs| works(world, inputs));
+    let has_class = pool.storage_class.as_ref().is_none_or(|class| !world.retired_classes.contains(class));
     // A known limit: only a pod that is on a machine can keep others off it.
     let is_misled =
         failed.iter().any(|pod| observed.pods.iter().all(|other| other.machine.as_ref() != machine_of(pod)));
     let has_machine = !free_zones(world, pool).is_empty() || !world.autoscaled_zones.is_empty();
-    fits_quotas && has_template && has_machine && !is_misled
+    fits_quotas && has_template && has_class && has_machine && !is_misled
 }
 
 /// The zones of the schedulable machines with room for a pod of a pool, and without a running node.
 fn free_zones<'a>(world: &'a World, pool: &PoolIntent) -> BTreeSet<&'a str> {
+    let repels = |zone: &str| {
+        world.one_per_zone
+            && world.cluster().nodes.values().any(|node| node.zone == zone && is_sound(world, node))
+    };
     let free = world.observed.machines.iter().filter(|(name, machine)| {
         machine.ready
             && !machine.cordoned
             && !world.full.contains(*name)
             && !is_broken(world, name)
-            && world.pool_zones.get(&pool.name).is_none_or(|zone| *zone == machine.zone)
+            && world.selects(name, machine, &pool.name, &pool.inputs)
+            && !repels(&machine.zone)
             && world.cluster().nodes.values().all(|node| !node.alive || node.host != **name)
     });
     free.map(|(_, machine)| machine.zone.as_str()).collect()
@@ -199,12 +237,12 @@ fn is_needed(world: &World, claim: &Claim) -> bool {
 /// full one, seems not to.
 fn works(world: &World, inputs: &String) -> bool {
     let lists = [&world.broken, &world.crashing, &world.forbidden, &world.forbidden_later];
-    let failed = world.observed.recorded.failed_change.as_ref().filter(|failed| failed.inputs == *inputs);
+    let failed = world.observed.templates.values().find_map(|template| template.update.failure_of(inputs));
     lists.iter().all(|list| !list.contains(inputs))
         && !failed.is_some_and(|failed| {
-            failed.problem.contains("cordon machine")
-                || failed.problem == DISK_ERROR
-                || (failed.problem.contains("scheduled") && !world.full.is_empty())
+            failed.message.contains(" on machine ")
+                || failed.message == DISK_ERROR
+                || (failed.message == UNSCHEDULABLE && !world.full.is_empty())
         })
 }
 

@@ -6,7 +6,7 @@ use crds::cluster::{Pool, Retention, SecurityMode};
 use crds::conditions::Finding;
 use crds::{KVCluster, KVClusterSpec};
 
-use super::super::world::{self, Volumes, World};
+use super::super::world::{self, NEW_GROUP, Volumes, World};
 use crate::cluster::apply::Outcome;
 use crate::cluster::intent::Intent;
 use crate::cluster::observe::ClusterState;
@@ -20,6 +20,7 @@ const QUIET_WAITS: usize = 2;
 const MAX_ROUNDS: usize = 400;
 pub const ZONES: [&str; 3] = ["z1", "z2", "z3"];
 const FIRST_IMAGE: &str = "one";
+pub const FIRST_CLASS: &str = "first";
 
 /// The healthy cluster with which a search begins.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +31,8 @@ pub struct Layout {
     pub volumes: Volumes,
     pub has_autoscaler: bool,
     pub keeps_claims: bool,
+    /// Whether the pods have a required anti-affinity by zone.
+    pub one_per_zone: bool,
 }
 
 #[derive(Clone)]
@@ -50,6 +53,7 @@ impl Layout {
         let pools = ["a", "b", "c"].into_iter().zip(self.pools).map(|(name, nodes)| Pool::new(name, *nodes));
         let mut spec = KVClusterSpec::of_pools(pools.collect());
         spec.image = Some(FIRST_IMAGE.to_owned());
+        spec.pools.iter_mut().for_each(|pool| pool.storage.storage_class_name = Some(FIRST_CLASS.to_owned()));
         if self.keeps_claims {
             spec.claim_retention.when_scaled = Retention::Retain;
         }
@@ -69,6 +73,8 @@ impl State {
         }
         world.set_machines(layout.machines);
         world.volumes = layout.volumes;
+        world.one_per_zone = layout.one_per_zone;
+        world.admits_preflights = true;
         world.evicts = true;
         world.skips_timeouts = false;
         world.records_plans = false;
@@ -106,20 +112,35 @@ impl State {
         let mut intent = Intent { security: SecurityMode::Open, ..Intent::from(&cluster) };
         intent.settings.clear();
         // The name of the image is easier to read than a hash.
-        intent.pools.iter_mut().for_each(|pool| pool.inputs.clone_from(&cluster.image));
+        for (pool, declared) in intent.pools.iter_mut().zip(&cluster.pools) {
+            let group = if declared.spec.pod_template.spec.node_selector.is_some() { NEW_GROUP } else { "" };
+            pool.inputs = format!("{}{group}", cluster.image);
+        }
         self.world.intent = intent;
+        self.world.match_machines();
         self.resource = Rc::new(resource);
         self.cluster = Rc::new(cluster);
         self.invalid = invalid;
         differs
     }
 
-    /// Declares a new image, and returns its name.
+    /// Declares a new image, and returns the inputs of the first pool.
     pub fn update(&mut self) -> String {
         self.images += 1;
         let image = format!("image{}", self.images);
         self.edit(|resource| resource.spec.image = Some(image.clone()));
-        image
+        self.world.intent.pools[0].inputs.clone()
+    }
+
+    /// Declares another storage class for all pools. Returns whether they had the first one.
+    pub fn change_class(&mut self) -> bool {
+        self.edit(|resource| {
+            resource
+                .spec
+                .pools
+                .iter_mut()
+                .for_each(|pool| pool.storage.storage_class_name = Some("second".to_owned()));
+        })
     }
 
     /// Executes one plan, or waits for a timeout. Returns whether anything has happened.

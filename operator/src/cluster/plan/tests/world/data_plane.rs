@@ -80,6 +80,7 @@ impl World {
             host: String::new(),
             leaders: 0,
             replicas: 0,
+            entries_behind: 0,
             has_meta_replica,
             disk_used: 0,
             disk_total: 0,
@@ -134,7 +135,7 @@ impl World {
         for node in view.nodes.values_mut() {
             let pod =
                 self.observed.pods.iter().find(|pod| pod.ready && pod.identity == Identity::Node(node.id));
-            node.alive = pod.is_some();
+            node.alive = self.runs(node.id);
             node.unreachable_seconds = if node.alive { 0 } else { node.unreachable_seconds.max(1) };
             if let Some(pod) = pod {
                 node.host = pod.machine.clone().unwrap_or_default();

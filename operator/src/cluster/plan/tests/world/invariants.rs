@@ -7,6 +7,16 @@ use crate::cluster::plan::{Gate, Step};
 impl World {
     /// Fails the test if a step violates an invariant.
     pub(super) fn check_invariants(&self, step: &Step) {
+        let stopped = match step {
+            Step::RestartPod { pod, .. } | Step::FencePod { pod, .. } => self.intent.seat_of(pod),
+            Step::ScaleStatefulSet { seat, to: 0, .. } => Some(seat.clone()),
+            _ => None,
+        };
+        if let Some(claim) =
+            stopped.and_then(|seat| self.observed.claim(&seat)).filter(|claim| claim.deleting)
+        {
+            self.check_unused(&claim.name, step);
+        }
         match step {
             Step::DeleteClaim { claim, unchecked: false, .. } => self.check_unused(claim, step),
             Step::DeleteStatefulSet { seat, .. } => self.check_unused(&self.intent.claim_name(seat), step),
@@ -20,7 +30,7 @@ impl World {
                 let held = self.nodes_by_claim.get(&format!("data-{pod}"));
                 assert_eq!(held, None, "{step}, but its volume has had a node");
                 let seat = self.intent.seat_of(pod).expect("a seat");
-                let Some(placement) = &self.observed.sets[&seat].placement else { return };
+                let Some(placement) = self.observed.placement(&seat) else { return };
                 let machine = self.observed.pod(&seat).and_then(|pod| pod.machine.as_ref());
                 let staying = self
                     .view()
@@ -49,7 +59,17 @@ impl World {
                 if *gate != Gate::Forced =>
             {
                 let pod = self.observed.pods.iter().find(|other| other.name == *pod).expect("such a pod");
-                let inputs = self.observed.templates[&pod.seat.pool].inputs.clone();
+                let inputs = self.observed.inputs_at(&pod.seat).expect("a template").clone();
+                if pod.ready && pod.inputs != inputs && self.admits_preflights && self.quota.is_none() {
+                    assert!(!self.broken.contains(&inputs), "{step}, but its image is missing");
+                }
+                let disk = self.observed.machine_of_disk(&pod.seat).zip(pod.machine.as_ref());
+                let is_selected =
+                    disk.is_none_or(|(machine, name)| self.selects(name, machine, &pod.seat.pool, &inputs));
+                assert!(
+                    !pod.ready || is_selected,
+                    "{step}, but it does not select the machine of its volume"
+                );
                 let rejection = self.dry_run(&NewPod { seat: pod.seat.clone(), inputs });
                 assert!(
                     !pod.ready || rejection.is_none(),

@@ -3,10 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use placement::NodeId;
+
 use super::{GIB, SECONDS_UNTIL_CRASH, World};
-use crate::cluster::objects::disruption_budget::min_available;
+use crate::cluster::objects::disruption_budget::{is_held, min_available};
 use crate::cluster::observed::{
-    Claim, CurrentRun, Identity, Machine, NewPod, ObservedCluster, Pod, RestartRequests, Seat, Volume,
+    Claim, CurrentRun, DeclaredVolume, Identity, Machine, NewPod, ObservedCluster, Pod, RestartRequests,
+    Seat, Volume,
 };
 use crate::cluster::plan::Plan;
 
@@ -27,6 +30,11 @@ pub enum BrokenDisk {
 
 /// The problem of such a pod.
 pub const DISK_ERROR: &str = "CrashLoopBackOff: input/output error";
+
+/// The problem of a pod for which the scheduler finds no machine.
+pub const UNSCHEDULABLE: &str = "it cannot be scheduled";
+/// The end of inputs that select the new group of machines.
+pub const NEW_GROUP: &str = "@new";
 
 /// The memory of a pod. The end of its inputs names the size.
 pub fn memory(inputs: &str) -> u32 {
@@ -55,7 +63,60 @@ impl World {
                 claim.machines.get_or_insert_default().insert(name.clone());
             }
         }
-        self.observed.machines.insert(name, self.new_machine(zone));
+        self.observed.machines.insert(name, Self::new_machine(zone));
+        self.match_machines();
+    }
+
+    /// Adds a machine on which the pending pod of a seat can run.
+    pub fn add_machine_for(&mut self, seat: &Seat, zone: &str) {
+        match self.observed.pod(seat).is_some_and(|pod| pod.inputs.ends_with(NEW_GROUP)) {
+            true => self.add_machine_to_new_group(zone),
+            false => self.add_machine(zone),
+        }
+    }
+
+    pub fn add_machine_to_new_group(&mut self, zone: &str) {
+        self.new_group.insert(format!("m{}", self.added_machines + 1));
+        self.add_machine(zone);
+    }
+
+    /// Compares the machines with the spec, as the operator does.
+    pub fn match_machines(&mut self) {
+        for (name, machine) in self.observed.machines.clone() {
+            let selects = |pool: &&str| {
+                let inputs = self.intent.pool(pool).map_or("", |pool| &pool.inputs);
+                self.selects(&name, &machine, pool, inputs)
+            };
+            let (selected, others): (Vec<&str>, Vec<&str>) = ["a", "b", "c"].into_iter().partition(selects);
+            let machine = self.observed.machines.get_mut(&name).expect("the machine");
+            machine.suits = selected.into_iter().filter(|_| !machine.cordoned).map(str::to_owned).collect();
+            machine.unselected_by = others.into_iter().map(str::to_owned).collect();
+        }
+    }
+
+    /// Whether pods with these inputs select a machine. One without a name is about to be added for them.
+    pub fn selects(&self, name: &str, machine: &Machine, pool: &str, inputs: &str) -> bool {
+        self.pool_zones.get(pool).is_none_or(|zone| *zone == machine.zone)
+            && (name.is_empty() || self.new_group.contains(name) == inputs.ends_with(NEW_GROUP))
+    }
+
+    /// Whether a machine accepts a new pod, if it has room.
+    pub(super) fn accepts(&self, name: &str, machine: &Machine, seat: &Seat, inputs: &str) -> bool {
+        machine.ready && !machine.cordoned && self.selects(name, machine, &seat.pool, inputs)
+    }
+
+    /// The kubelet of a machine stops, but not its containers.
+    pub fn hang_kubelet(&mut self, name: &str) {
+        self.lose_machine(name);
+        self.hung.insert(name.to_owned());
+    }
+
+    /// Deletes a storage class. Its volumes keep working.
+    pub fn retire_class(&mut self, class: &str) {
+        self.retired_classes.insert(class.to_owned());
+        for claim in self.observed.claims.iter_mut().filter(|claim| claim.class.as_deref() == Some(class)) {
+            claim.missing_class.clone_from(&claim.class);
+        }
     }
 
     /// The best of these zones for a new machine on which a pending pod can run.
@@ -63,7 +124,7 @@ impl World {
         let claim = self.observed.claim(seat)?;
         let own = self.volume_zones.get(&claim.name).map(String::as_str);
         let usable = zones.filter(|zone| claim.machines.is_none() || own == Some(zone));
-        let ranked = usable.filter_map(|zone| Some((self.rank(seat, "", &self.new_machine(zone))?, zone)));
+        let ranked = usable.filter_map(|zone| Some((self.rank(seat, "", &Self::new_machine(zone))?, zone)));
         ranked.min().map(|(_, zone)| zone.to_owned())
     }
 
@@ -77,9 +138,15 @@ impl World {
     }
 
     pub fn cordon(&mut self, name: &str) {
+        self.taint(name, true);
+        self.observed.machines.get_mut(name).expect("the machine").is_leaving = true;
+    }
+
+    /// Sets or removes a taint that announces no drain.
+    pub fn taint(&mut self, name: &str, is_set: bool) {
         let machine = self.observed.machines.get_mut(name).expect("the machine");
-        machine.cordoned = true;
-        machine.suits.clear();
+        machine.cordoned = is_set || machine.is_leaving;
+        self.match_machines();
     }
 
     /// Does what `kubectl drain` does. The first eviction comes before the operator has seen the cordon.
@@ -93,9 +160,11 @@ impl World {
     /// Recovers and uncordons all machines that still exist.
     pub fn restore_machines(&mut self) {
         let machines = self.observed.machines.iter();
-        let restored = machines.map(|(name, machine)| (name.clone(), self.new_machine(&machine.zone)));
+        let restored = machines.map(|(name, machine)| (name.clone(), Self::new_machine(&machine.zone)));
         self.observed.machines = restored.collect();
+        self.match_machines();
         self.cut_off.clear();
+        self.hung.clear();
         self.draining.clear();
     }
 
@@ -160,7 +229,7 @@ impl World {
         is_exceeded.then(|| format!("exceeded quota, requested: {}", memory(&new.inputs)))
     }
 
-    pub(super) fn create_claim(&mut self, seat: &Seat, size: u64, first: bool) {
+    pub(super) fn create_claim(&mut self, seat: &Seat, size: u64, declared: &DeclaredVolume, first: bool) {
         if !self.admits_claim() {
             return;
         }
@@ -173,7 +242,11 @@ impl World {
             first,
             requested: size,
             volume: Volume::Pending,
-            class: self.intent.pool(&seat.pool).and_then(|pool| pool.storage_class.clone()),
+            class: declared.class.clone(),
+            missing_class: declared.class.clone().filter(|class| self.retired_classes.contains(class)),
+            has_default_class: declared.class.is_none(),
+            attributes_class: declared.attributes_class.clone(),
+            declared: declared.clone(),
             ..Claim::default()
         });
     }
@@ -184,16 +257,17 @@ impl World {
         let is_drained = |pod: &&Pod| pod.machine.as_ref().is_some_and(|name| self.draining.contains(name));
         let drained: Vec<Pod> =
             self.observed.pods.iter().filter(is_ready).filter(is_drained).cloned().collect();
-        if drained.is_empty() || self.intent.hibernate {
+        // The hold of a paused operator expires.
+        let is_held = !self.intent.paused && is_held(&self.observed, plan);
+        if drained.is_empty() || self.intent.hibernate || is_held {
             return false;
         }
         let ready = self.observed.pods.iter().filter(is_ready).count();
-        let allowed = ready.saturating_sub(min_available(&self.observed, plan));
+        let allowed = ready.saturating_sub(min_available(&self.observed));
         for pod in drained.iter().take(allowed) {
             self.note(&format!("{} is evicted", pod.name));
             self.delete_pod(&pod.name);
-            let runs =
-                |node: &&_| self.observed.pods.iter().any(|pod| pod.identity == Identity::Node(**node));
+            let runs = |node: &&_| self.runs(**node);
             let has_majority = |voters: &BTreeSet<_>| voters.iter().filter(runs).count() * 2 > voters.len();
             assert!(self.groups().iter().all(has_majority), "an eviction has cost a majority");
         }
@@ -203,6 +277,7 @@ impl World {
     pub(super) fn advance_kubernetes(&mut self) {
         let ObservedCluster { sets, templates, .. } = &mut self.observed;
         templates.retain(|pool, _| sets.keys().any(|seat| seat.pool == *pool));
+        self.match_machines();
         self.terminate_pods();
         // A pending pod gets the machine of a deleted one before that is created again.
         self.schedule_pods();
@@ -211,21 +286,32 @@ impl World {
         for index in 0..self.observed.pods.len() {
             self.run_container(index);
         }
+        self.run_preflights();
+    }
+
+    /// Whether the process of a node runs and reaches the others.
+    pub(super) fn runs(&self, node: NodeId) -> bool {
+        self.observed.pods.iter().any(|pod| {
+            let is_hung = pod
+                .machine
+                .as_ref()
+                .is_some_and(|name| self.hung.contains(name) && !self.cut_off.contains(name));
+            match is_hung && pod.running.is_some() {
+                true => self.nodes_by_claim.get(&format!("data-{}", pod.name)) == Some(&node),
+                false => {
+                    pod.identity == Identity::Node(node)
+                        && (pod.ready || self.never_ready.contains(&pod.name))
+                }
+            }
+        })
     }
 
     fn admits_claim(&self) -> bool {
         self.claim_quota.is_none_or(|quota| self.observed.claims.len() < quota)
     }
 
-    fn new_machine(&self, zone: &str) -> Machine {
-        let pools = ["a", "b", "c"].into_iter();
-        let suits = pools.filter(|pool| self.pool_zones.get(*pool).is_none_or(|own| own == zone));
-        Machine {
-            zone: zone.to_owned(),
-            ready: true,
-            cordoned: false,
-            suits: suits.map(str::to_owned).collect(),
-        }
+    fn new_machine(zone: &str) -> Machine {
+        Machine { zone: zone.to_owned(), ready: true, ..Machine::default() }
     }
 
     /// Ends the deletion of pods, and then that of the claims that no pod uses.
@@ -238,9 +324,9 @@ impl World {
                 (is_lost && self.evicts) || sets.get(&pod.seat).is_none_or(|set| set.replicas == 0);
             !pod.deleting || is_lost
         });
-        for claim in
-            claims.extract_if(.., |claim| claim.deleting && pods.iter().all(|pod| pod.seat != claim.seat))
-        {
+        for claim in claims.extract_if(.., |claim| {
+            claim.deleting && pods.iter().all(|pod| pod.seat != claim.seat || pod.machine.is_none())
+        }) {
             self.nodes_by_claim.remove(&claim.name);
             self.volume_zones.remove(&claim.name);
         }
@@ -256,13 +342,13 @@ impl World {
             seats.sort_by_key(|seat| self.nodes_by_claim.contains_key(&self.intent.claim_name(seat)));
         }
         for seat in seats {
-            let template = &self.observed.templates[&seat.pool];
-            let attempt = (template.inputs.clone(), template.retried_at);
+            let inputs = self.observed.inputs_at(&seat).expect("a template").clone();
+            let attempt = (inputs.clone(), self.observed.templates[&seat.pool].update.retried_at);
             if self.backing_off.get(&seat) == Some(&attempt) {
                 continue;
             }
-            let is_forbidden = self.forbidden_later.contains(&template.inputs);
-            let rejection = self.dry_run(&NewPod { seat: seat.clone(), inputs: template.inputs.clone() });
+            let is_forbidden = self.forbidden_later.contains(&inputs);
+            let rejection = self.dry_run(&NewPod { seat: seat.clone(), inputs });
             match rejection.or(is_forbidden.then(|| "a webhook denied the request".to_owned())) {
                 None => self.create_pod(seat),
                 error => {
@@ -275,16 +361,17 @@ impl World {
 
     fn create_pod(&mut self, seat: Seat) {
         if self.observed.claim(&seat).is_none() {
-            self.create_claim(&seat, 10 * GIB, false);
+            let class = self.intent.pool(&seat.pool).and_then(|pool| pool.storage_class.clone());
+            self.create_claim(&seat, 10 * GIB, &DeclaredVolume { class, ..DeclaredVolume::default() }, false);
         }
         self.created += 1;
         let name = self.intent.pod_name(&seat);
         let set = &self.observed.sets[&seat];
         let template = &self.observed.templates[&seat.pool];
-        self.placements.insert(seat.clone(), set.placement.clone().unwrap_or_default());
+        self.placements.insert(seat.clone(), set.own.placement.clone().unwrap_or_default());
         self.observed.pods.push(Pod {
             uid: format!("pod-{}", self.created),
-            inputs: template.inputs.clone(),
+            inputs: self.observed.inputs_at(&seat).expect("a template").clone(),
             pull: template.pull.clone(),
             restarts: RestartRequests {
                 cluster: template.restarted_at.clone(),
@@ -311,18 +398,20 @@ impl World {
     /// Gives a pod the best machine. If there is none, the autoscaler may add one for the next round.
     fn schedule(&mut self, index: usize) {
         let seat = self.observed.pods[index].seat.clone();
-        let Some(claim) = self.observed.claim(&seat).filter(|claim| claim.missing_class.is_none()) else {
+        let Some(claim) = self.observed.claim(&seat) else { return };
+        if let Some(class) = claim.missing_class.as_ref().filter(|_| claim.volume == Volume::Pending) {
+            self.observed.pods[index].problem = format!("there is no storage class {class:?}");
             return;
-        };
+        }
         let machines = self.observed.machines.iter();
         let usable =
             machines.filter(|(name, _)| claim.machines.as_ref().is_none_or(|all| all.contains(*name)));
         let best = usable.filter_map(|(name, machine)| Some((self.rank(&seat, name, machine)?, name))).min();
         let Some(machine) = best.map(|(_, name)| name.clone()) else {
             if let Some(zone) = self.zone_for(&seat, self.autoscaled_zones.iter().map(String::as_str)) {
-                self.add_machine(&zone);
+                self.add_machine_for(&seat, &zone);
             }
-            "it cannot be scheduled".clone_into(&mut self.observed.pods[index].problem);
+            UNSCHEDULABLE.clone_into(&mut self.observed.pods[index].problem);
             return;
         };
         if claim.volume == Volume::Pending
@@ -346,7 +435,8 @@ impl World {
     /// The numbers of pods in the zone of a machine and on it. Like the scheduler, the world prefers an even
     /// spread, but insists only on a placement. None: the pod cannot run there.
     fn rank(&self, seat: &Seat, name: &str, machine: &Machine) -> Option<(usize, usize)> {
-        if !machine.ready || !machine.suits.contains(&seat.pool) || self.full.contains(name) {
+        let own = self.observed.pod(seat)?;
+        if !self.accepts(name, machine, seat, &own.inputs) || self.full.contains(name) {
             return None;
         }
         let placement = self.placements.get(seat)?;
@@ -357,7 +447,14 @@ impl World {
         let in_zone = counted.filter(|pod| self.observed.zone(pod) == machine.zone).count();
         let counted = pods().filter(|pod| stays(pod) || is_avoided(pod));
         let on_machine = counted.filter(|pod| pod.machine.as_deref() == Some(name)).count();
-        let fits = placement.max_per_zone.is_none_or(|max| in_zone < max)
+        // An anti-affinity also counts terminating pods, and applies in both directions.
+        let repels = |pod: &Pod| {
+            let admits =
+                self.placements.get(&pod.seat).is_some_and(|other| other.replaces.contains(&own.name));
+            self.observed.zone(pod) == machine.zone && stays(&pod) && !is_avoided(pod) && !admits
+        };
+        let fits = !(self.one_per_zone && self.observed.pods.iter().any(repels))
+            && placement.max_per_zone.is_none_or(|max| in_zone < max)
             && placement.max_per_machine.is_none_or(|max| on_machine < max);
         fits.then_some((in_zone, on_machine))
     }
@@ -391,6 +488,7 @@ impl World {
         pod.identity = Identity::Unknown;
         if has_kubelet && self.broken.contains(&pod.inputs) {
             pod.never_ran = true;
+            pod.lacks_image = true;
             "ImagePullBackOff".clone_into(&mut pod.problem);
             if self.skips_timeouts {
                 pod.created = pod.created.max(1_000_000) - 700;
@@ -409,8 +507,9 @@ impl World {
             let member = held.filter(|node| view.is_none_or(|view| !view.tombstones.contains(node)));
             pod.identity = member.map_or(Identity::NoCluster, |node| Identity::Node(*node));
         }
-        if pod.ready != pod.responds() {
-            pod.ready = pod.responds();
+        let is_ready = pod.responds() && !self.never_ready.contains(&pod.name);
+        if pod.ready != is_ready {
+            pod.ready = is_ready;
             pod.ready_since = if pod.ready { *now } else { 0 };
             pod.unready_since = if pod.ready { 0 } else { *now };
         }

@@ -4,33 +4,52 @@ use placement::NodeState;
 use proto::v1::{BackupJob, JobStatus, backup_job};
 
 use super::World;
-use crate::cluster::observed::{Claim, FailedChange, PoolTemplate, Seat, Set};
+use crate::cluster::observed::{Claim, PoolTemplate, Seat, Set};
 use crate::cluster::plan::Step;
 use crate::dataplane::{ClusterView, DataPlane, SettingView};
 
 impl World {
     pub(super) fn execute(&mut self, step: &Step) {
+        if let Some((pool, note)) = step.template_note(self.observed.now) {
+            self.template_mut(pool).update.apply(&note);
+        }
         match step {
-            Step::CreateClaim { seat, size, first, .. } => self.create_claim(seat, *size, *first),
+            Step::CreateClaim { seat, size, declared, first, .. } => {
+                self.create_claim(seat, *size, declared, *first);
+            }
             Step::MarkClaim { claim } => self.claim_mut(claim).first = true,
             Step::LabelClaim { claim, node } => self.claim_mut(claim).node = Some(*node),
             Step::MarkDrained { claim, node } => self.claim_mut(claim).drained_node = Some(*node),
             Step::UnmarkDrained { claim, .. } => self.claim_mut(claim).drained_node = None,
             Step::MarkRemoved { claim, node } => self.claim_mut(claim).removed_node = Some(*node),
-            Step::GrowClaim { claim, to, .. } => self.claim_mut(claim).requested = *to,
+            Step::GrowClaim { claim, to, declared, .. } => {
+                let claim = self.claim_mut(claim);
+                (claim.requested, claim.declared) = (*to, declared.clone());
+            }
+            Step::ModifyClaim { claim, declared } => {
+                let claim = self.claim_mut(claim);
+                (claim.attributes_class, claim.declared) =
+                    (declared.attributes_class.clone(), declared.clone());
+            }
             Step::DeleteClaim { claim, .. } | Step::DeletePendingClaim { claim, .. } => {
                 self.claim_mut(claim).deleting = true;
             }
-            Step::CreateStatefulSet { seat, placement, .. } => {
+            Step::CreateStatefulSet { seat, own, .. } => {
                 self.follow_spec_if_stopped(&seat.pool);
-                let set = Set { replicas: 1, placement: placement.clone(), restarted_at: None };
+                let set =
+                    Set { replicas: 1, restarted_at: None, created: self.observed.now, own: own.clone() };
                 assert_eq!(self.observed.sets.insert(seat.clone(), set), None, "{step}");
             }
             Step::ScaleStatefulSet { seat, to, .. } => {
                 self.follow_spec_if_stopped(&seat.pool);
                 self.set_mut(seat).replicas = *to;
             }
-            Step::ClearPlacement { seat, .. } => self.set_mut(seat).placement = None,
+            Step::ClearPlacement { seat, .. } => self.set_mut(seat).own.placement = None,
+            Step::KeepTemplate { seat, inputs, .. } => self.set_mut(seat).own.kept_inputs.clone_from(inputs),
+            Step::CreatePreflight { seat, pod, place } => self.create_preflight(seat, pod, *place),
+            Step::DeletePreflight { pod, .. } => {
+                self.observed.preflights.retain(|other| other.pod.name != *pod);
+            }
             Step::DeleteStatefulSet { seat, .. } => {
                 self.observed.sets.remove(seat);
             }
@@ -40,42 +59,9 @@ impl World {
                 let template = self.template_mut(pool);
                 template.inputs.clone_from(to);
                 (template.pull, template.restarted_at) = (pull, restarted_at);
-                if template.failed_inputs.as_ref() == Some(to) {
-                    (template.failed_inputs, template.failed_pull) = (None, None);
-                }
             }
-            Step::RollBackTemplate { pool, failed, back_to } => {
-                let rejected = self.observed.missing_pod(pool).map(|missing| FailedChange {
-                    inputs: failed.clone(),
-                    pod: self.intent.pod_name(&missing.seat),
-                    problem: "it was rejected".to_owned(),
-                });
-                let template = self.template_mut(pool);
-                template.inputs.clone_from(back_to);
-                template.failed_inputs = Some(failed.clone());
-                template.failed_pull = Some(template.pull.clone());
-                let pod = self
-                    .observed
-                    .pods
-                    .iter()
-                    .find(|pod| pod.seat.pool == *pool && pod.inputs == *failed && !pod.ready);
-                self.observed.recorded.failed_change = rejected.or(pod.map(|pod| FailedChange {
-                    inputs: failed.clone(),
-                    pod: pod.name.clone(),
-                    problem: pod.failure(),
-                }));
-            }
-            Step::RecordGoodTemplate { pool, inputs, cluster_version } => {
-                let template = self.template_mut(pool);
-                (template.good_inputs, template.good_cluster_version) =
-                    (Some(inputs.clone()), Some(*cluster_version));
-            }
-            Step::ForgetGoodTemplate { pool } => {
-                self.template_mut(pool).good_inputs = None;
-            }
-            Step::RetryPods { pool } => {
-                let now = self.observed.now;
-                self.template_mut(pool).retried_at = Some(now);
+            Step::RollBackTemplate { pool, back_to, .. } => {
+                self.template_mut(pool).inputs.clone_from(back_to);
             }
             Step::Init { pod } => {
                 let view = ClusterView {
@@ -131,7 +117,10 @@ impl World {
                 assert!(view.nodes.values().all(|node| node.supports_version >= *to), "all support it");
                 view.cluster_version = *to;
             }
-            Step::ConfirmDeletion => {}
+            Step::RecordGoodTemplate { .. }
+            | Step::ForgetGoodTemplate { .. }
+            | Step::RetryPods { .. }
+            | Step::ConfirmDeletion => {}
         }
     }
 
@@ -140,7 +129,7 @@ impl World {
         let is_stopped = self.observed.started_seats(pool).next().is_none();
         let Some(declared) = self.intent.pool(pool).filter(|_| is_stopped) else { return };
         let template = self.observed.templates.entry(pool.to_owned()).or_default();
-        if template.failed_inputs.as_ref() != Some(&declared.inputs) {
+        if template.update.failure_of(&declared.inputs).is_none() {
             template.inputs.clone_from(&declared.inputs);
             template.pull.clone_from(&self.intent.pull);
         }

@@ -1,0 +1,227 @@
+//! A pod that shows whether the next pod of a node would be scheduled and started, while the present one runs.
+//!
+//! It has the scheduling rules, the image, the variables and the Secrets of the declared template, but no data. It
+//! prints the version and exits. So the scheduler and the kubelet judge, and the image is already on the machine
+//! when the node restarts.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{
+    Container, NodeSelector, NodeSelectorTerm, Pod, PodAffinityTerm, PodReadinessGate, PodSpec,
+    ResourceRequirements,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+
+use super::labels::{self, COMPONENT, PREFLIGHT, STORAGE};
+use super::placement::{POD_NAME, admit_replacements, affinity_terms, require, restrict};
+use super::pod::{self, HOST};
+use super::{names, owned_metadata};
+use crate::cluster::observed::{Placement, PreflightPlace, Seat};
+use crate::cluster::resources::requested;
+use crate::cluster::validate::{ValidCluster, ValidPool};
+
+/// A condition that nothing sets. So the pod is never ready, whichever Service selects it.
+const NEVER_READY: &str = "kv.trilith.dev/never-ready";
+
+/// What is known about the node that a preflight pod is for.
+pub struct Surroundings<'a> {
+    pub seat: &'a Seat,
+    /// Its present pod.
+    pub present: &'a PodSpec,
+    /// The label of the machine of that pod with its host name.
+    pub host: Option<&'a String>,
+    /// The machines that can mount its volume. None: all.
+    pub volume_affinity: Option<NodeSelector>,
+    /// False if no machine has a zone.
+    pub has_zones: bool,
+}
+
+pub fn preflight(
+    cluster: &ValidCluster,
+    pool: &ValidPool,
+    place: PreflightPlace,
+    node: &Surroundings<'_>,
+) -> Pod {
+    let present = names::pod(&cluster.name, &node.seat.pool, node.seat.ordinal);
+    let mut template = pod::template(cluster, pool, node.has_zones);
+    let placement = Placement { replaces: [present.clone()].into(), ..Placement::default() };
+    restrict(&mut template, &cluster.name, &placement);
+    admit_replacements(&mut template, &present);
+    let mut metadata = template.metadata.unwrap_or_default();
+    metadata.labels.get_or_insert_default().insert(COMPONENT.to_owned(), PREFLIGHT.to_owned());
+    let mut spec = template.spec.unwrap_or_default();
+    count_as_storage_pod(&mut spec);
+    let resources = resources(&spec, Some(node.present).filter(|_| place == PreflightPlace::SameMachine));
+    only_print_version(&mut spec, resources);
+    match place {
+        PreflightPlace::SameMachine => pin(&mut spec, &present, node.host),
+        PreflightPlace::AnyMachine => {
+            node.volume_affinity.iter().for_each(|required| narrow_machines(&mut spec, required));
+        }
+    }
+    let metadata = ObjectMeta {
+        labels: metadata.labels,
+        annotations: metadata.annotations,
+        ..owned_metadata(cluster, names::preflight(&cluster.name, node.seat, place))
+    };
+    Pod { metadata, spec: Some(spec), status: None }
+}
+
+/// The scheduler counts the pod itself only in the rules that select it.
+fn count_as_storage_pod(spec: &mut PodSpec) {
+    let widen = |selector: &mut LabelSelector| {
+        let Some(labels) = &mut selector.match_labels else { return };
+        if labels.get(COMPONENT).is_some_and(|component| component == STORAGE) {
+            labels.remove(COMPONENT);
+            require(selector, COMPONENT, "In", Some([STORAGE, PREFLIGHT].map(str::to_owned).into()));
+        }
+    };
+    let constraints = spec.topology_spread_constraints.iter_mut().flatten();
+    constraints.filter_map(|constraint| constraint.label_selector.as_mut()).for_each(widen);
+    let (affinity, _) = affinity_terms(spec);
+    affinity.into_iter().filter_map(|term| term.label_selector.as_mut()).for_each(widen);
+}
+
+/// What all containers of the next pod request, less what the present one gives back.
+fn resources(next: &PodSpec, present: Option<&PodSpec>) -> ResourceRequirements {
+    let containers = next.containers.iter().chain(next.init_containers.iter().flatten());
+    let declared = containers.filter_map(|container| container.resources.as_ref());
+    let amounts = declared.flat_map(|declared| declared.requests.iter().chain(&declared.limits));
+    let names: BTreeSet<&String> = amounts.flat_map(|amounts| amounts.keys()).collect();
+    let quantity = |thousandths: u64| Quantity(format!("{thousandths}m"));
+    let mut resources = ResourceRequirements::default();
+    for name in names {
+        let all = requested(next, name);
+        let more = all.saturating_sub(present.map_or(0, |present| requested(present, name)));
+        // Only these resources may have a limit above their request. A quota may demand one.
+        let limit = match name.as_str() {
+            "cpu" | "memory" | "ephemeral-storage" => all.max(crate::cluster::resources::limit(next, name)),
+            _ => more,
+        };
+        resources.requests.get_or_insert_default().insert(name.clone(), quantity(more));
+        resources.limits.get_or_insert_default().insert(name.clone(), quantity(limit));
+    }
+    resources
+}
+
+fn only_print_version(spec: &mut PodSpec, resources: ResourceRequirements) {
+    let volumes = spec.volumes.get_or_insert_default();
+    volumes.retain(|volume| {
+        volume.secret.is_some() || volume.config_map.is_some() || volume.projected.is_some()
+    });
+    spec.containers.truncate(1);
+    for node in &mut spec.containers {
+        let mounts = node.volume_mounts.get_or_insert_default();
+        mounts.retain(|mount| volumes.iter().any(|volume| volume.name == mount.name));
+        *node = Container {
+            args: Some(vec!["--version".to_owned()]),
+            resources: Some(resources.clone()),
+            ports: None,
+            startup_probe: None,
+            liveness_probe: None,
+            readiness_probe: None,
+            ..node.clone()
+        };
+    }
+    spec.init_containers = None;
+    spec.restart_policy = Some("OnFailure".to_owned());
+    spec.readiness_gates = Some(vec![PodReadinessGate { condition_type: NEVER_READY.to_owned() }]);
+}
+
+/// Keeps the pod on the machine of another one. A selector would hide the other machines from the spread
+/// constraints. But an affinity works only alone, because one pod must satisfy all its terms.
+fn pin(spec: &mut PodSpec, beside: &str, host: Option<&String>) {
+    let rule = spec.affinity.get_or_insert_default().pod_affinity.get_or_insert_default();
+    let terms = rule.required_during_scheduling_ignored_during_execution.get_or_insert_default();
+    if terms.is_empty() {
+        terms.push(PodAffinityTerm {
+            topology_key: HOST.to_owned(),
+            label_selector: Some(labels::selector([(POD_NAME.to_owned(), beside.to_owned())].into())),
+            ..PodAffinityTerm::default()
+        });
+    } else if let Some(host) = host {
+        keep_spread_domains(spec);
+        spec.node_selector.get_or_insert_default().insert(HOST.to_owned(), host.clone());
+    }
+}
+
+/// Allows only the machines that a further selector selects too.
+fn narrow_machines(spec: &mut PodSpec, further: &NodeSelector) {
+    keep_spread_domains(spec);
+    let rule = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+    let required = &mut rule.required_during_scheduling_ignored_during_execution;
+    let own =
+        required.take().map_or_else(|| vec![NodeSelectorTerm::default()], |own| own.node_selector_terms);
+    let both = |one: &NodeSelectorTerm, other: &NodeSelectorTerm| {
+        let by_label = one.match_expressions.iter().chain(&other.match_expressions).flatten();
+        let by_name = one.match_fields.iter().chain(&other.match_fields).flatten();
+        NodeSelectorTerm {
+            match_expressions: Some(by_label.cloned().collect()),
+            match_fields: Some(by_name.cloned().collect()),
+        }
+    };
+    let terms = own.iter().flat_map(|one| further.node_selector_terms.iter().map(|other| both(one, other)));
+    *required = Some(NodeSelector { node_selector_terms: terms.collect() });
+}
+
+/// Keeps a restriction that only the preflight pod has from hiding zones and machines from the spread constraints.
+/// That is impossible if the pool restricts them too.
+fn keep_spread_domains(spec: &mut PodSpec) {
+    let rule = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let is_restricted = spec.node_selector.is_some()
+        || rule.is_some_and(|rule| rule.required_during_scheduling_ignored_during_execution.is_some());
+    for constraint in spec.topology_spread_constraints.iter_mut().flatten().filter(|_| !is_restricted) {
+        constraint.node_affinity_policy = Some("Ignore".to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crds::cluster::Pool;
+    use crds::{KVCluster, KVClusterSpec};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cluster::validate::validate;
+
+    /// The preflight pod for a pool with one core and 1Gi, whose present pod has the default resources.
+    fn preflight_at(place: PreflightPlace) -> Value {
+        let cluster = |pool: Pool| {
+            let mut resource = KVCluster::new("kv", KVClusterSpec::of_pools(vec![pool]));
+            resource.metadata.uid = Some("00000000-0000-0000-0000-0000000000c1".to_owned());
+            validate(&resource, "trilith-node:1", None).unwrap()
+        };
+        let old = cluster(Pool::new("a", 3));
+        let resources = json!({ "requests": { "cpu": "1" }, "limits": { "memory": "1Gi" } });
+        let new =
+            cluster(Pool { resources: serde_json::from_value(resources).unwrap(), ..Pool::new("a", 3) });
+        let zone = json!({ "matchExpressions": [{ "key": "zone", "operator": "In", "values": ["z1"] }] });
+        let node = Surroundings {
+            seat: &Seat { pool: "a".to_owned(), ordinal: 2 },
+            present: &pod::template(&old, &old.pools[0], true).spec.unwrap(),
+            host: None,
+            volume_affinity: serde_json::from_value(json!({ "nodeSelectorTerms": [zone] })).unwrap(),
+            has_zones: true,
+        };
+        json!(preflight(&new, &new.pools[0], place, &node))
+    }
+
+    #[test]
+    fn beside_the_present_pod_it_requests_only_the_difference() {
+        let pod = preflight_at(PreflightPlace::SameMachine);
+        let requests = json!({ "cpu": "900m", "memory": format!("{}m", (512_u64 << 20) * 1_000) });
+        assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"], requests);
+        assert!(pod["spec"]["affinity"]["podAffinity"].to_string().contains("kv-a-2-0"), "{pod}");
+        assert_eq!(pod["metadata"]["labels"][COMPONENT], PREFLIGHT);
+        assert!(!pod.to_string().contains(r#""name":"data""#), "it must not mount the data: {pod}");
+    }
+
+    #[test]
+    fn elsewhere_it_requests_everything_where_the_volume_can_follow() {
+        let pod = preflight_at(PreflightPlace::AnyMachine);
+        assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["cpu"], "1000m");
+        assert!(pod["spec"]["affinity"]["nodeAffinity"].to_string().contains("z1"), "{pod}");
+        assert_eq!(pod["spec"]["topologySpreadConstraints"][0]["nodeAffinityPolicy"], "Ignore");
+    }
+}

@@ -1,0 +1,182 @@
+//! Asks Kubernetes whether the next pod of a node would start, before the present one stops.
+//!
+//! ```text
+//!   a preflight pod on the same machine ── passes ─────────────────────────────────▶ restart
+//!     │ is not scheduled                      ▲
+//!     ├─ a network volume ─▶ one on any machine that can mount it
+//!     │                        │ is not scheduled
+//!     └─ a local volume ───────┴─▶ the node is displaced, and is replaced
+//! ```
+//!
+//! If a preflight pod fails in another way, the update waits and names the cause. It goes on once the pod passes.
+//! If the API server rejects the preflight pod, the node restarts without one, unless it would have to find another
+//! machine and none is known. A rollback is then the safety net,
+//! as it is for a node that fails only with its data.
+
+use crds::conditions::Reason;
+
+use super::due::{has_lost_its_labels, is_restart_requested};
+use super::{Decision, Problem, Step};
+use crate::cluster::intent::Intent;
+use crate::cluster::objects::names;
+use crate::cluster::observed::PreflightPlace::{AnyMachine, SameMachine};
+use crate::cluster::observed::{ObservedCluster, Pod, Preflight, PreflightPlace, SCHEDULING_SECONDS, Seat};
+
+/// The scheduler has refused a preflight pod if that is still pending after this many seconds.
+const REFUSAL_SECONDS: i64 = 10;
+/// A preflight pod has failed if it has a problem after this many seconds. A registry may fail for a moment.
+const FAILURE_SECONDS: i64 = 60;
+
+/// What has to happen before a pod restarts. None: nothing.
+pub(super) fn check(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Option<Decision> {
+    let seat = &pod.seat;
+    let has_passed = current(intent, observed, seat).any(|preflight| preflight.has_passed);
+    if !pod.ready || !is_needed(intent, observed, pod) || has_passed {
+        return None;
+    }
+    let create = |place| match observed.rejected_preflights.get(&place) {
+        None => {
+            let pod = names::preflight(&intent.name, seat, place);
+            Some(Decision::Act(vec![Step::CreatePreflight { seat: seat.clone(), pod, place }]))
+        }
+        Some(why) if place == AnyMachine && !has_other_machine(observed, pod) => {
+            let message = format!(
+                "{} is not restarted, because it cannot stay on its machine, and the pod that would find another \
+                 one is rejected: {why}",
+                pod.name
+            );
+            Some(Decision::CannotAct(Problem { reason: Reason::ObjectRejected, message }))
+        }
+        Some(_) => None,
+    };
+    let [same, any] = [SameMachine, AnyMachine].map(|place| find(intent, observed, seat, place));
+    let can_move = observed.machine_of_disk(seat).is_none();
+    match any.or(same) {
+        None if can_move && !is_machine_open(observed, seat) => create(AnyMachine),
+        None => create(SameMachine),
+        Some(last) if any.is_none() && can_move && is_refused(observed, last) => create(AnyMachine),
+        Some(last) => Some(await_result(intent, observed, pod, last)),
+    }
+}
+
+/// Whether the scheduler has found no machine that can mount the volume of a node, but another volume may help.
+pub(super) fn finds_no_machine(intent: &Intent, observed: &ObservedCluster, seat: &Seat) -> bool {
+    let refused = |place| find(intent, observed, seat, place).filter(|pod| is_refused(observed, pod));
+    if observed.machine_of_disk(seat).is_some() {
+        return refused(SameMachine).is_some();
+    }
+    let reachable = observed.claim(seat).and_then(|claim| claim.machines.as_ref());
+    let Some((preflight, reachable)) = refused(AnyMachine).zip(reachable) else { return false };
+    // An autoscaler gets time to add a machine in the zone of the volume, unless another zone has one. That one
+    // still counts when the replacement runs on it.
+    let has_node = |name: &String| {
+        observed.pods.iter().any(|pod| {
+            pod.machine.as_ref() == Some(name)
+                && observed.has_member_data(&pod.seat)
+                && pod.created < preflight.created
+        })
+    };
+    let mut others =
+        observed.machines.iter().filter(|(name, _)| !reachable.contains(*name) && !has_node(name));
+    let has_alternative = others.any(|(_, machine)| machine.ready && machine.suits.contains(&seat.pool));
+    let timeout = if has_alternative { SCHEDULING_SECONDS } else { intent.update.timeout };
+    !current(intent, observed, seat).any(|preflight| preflight.has_passed)
+        && preflight.is_overdue(observed.now, timeout)
+}
+
+/// Whether a node has a preflight pod. The update stays with it.
+pub(super) fn has_begun(intent: &Intent, observed: &ObservedCluster, seat: &Seat) -> bool {
+    current(intent, observed, seat).next().is_some()
+}
+
+/// Deletes the preflight pods whose results are no longer needed, or would mislead.
+pub(super) fn clean_up(intent: &Intent, observed: &ObservedCluster) -> Vec<Step> {
+    let outdated = observed.preflights.iter().filter(|preflight| !is_current(intent, observed, preflight));
+    outdated
+        .map(|Preflight { pod, .. }| Step::DeletePreflight { pod: pod.name.clone(), uid: pod.uid.clone() })
+        .collect()
+}
+
+/// Whether a pod is due to restart. Even with the same template, its machine or its registry may have changed.
+fn is_needed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
+    intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs != pod.inputs)
+        || is_restart_requested(intent, observed, pod)
+        || has_lost_its_labels(intent, observed, &pod.seat)
+}
+
+/// Whether another machine suits the spec and can mount the volume of a pod. It may still be full.
+fn has_other_machine(observed: &ObservedCluster, pod: &Pod) -> bool {
+    let reachable = observed.claim(&pod.seat).and_then(|claim| claim.machines.as_ref());
+    observed.machines.iter().any(|(name, machine)| {
+        Some(name) != pod.machine.as_ref()
+            && machine.ready
+            && machine.suits.contains(&pod.seat.pool)
+            && reachable.is_none_or(|reachable| reachable.contains(name))
+    })
+}
+
+fn is_current(intent: &Intent, observed: &ObservedCluster, preflight: &Preflight) -> bool {
+    let Preflight { pod, place, .. } = preflight;
+    let seat = &pod.seat;
+    // A taint that ends soon must not make a node count as displaced.
+    let is_place_usable = match place {
+        SameMachine => observed.machine_of(seat).is_none_or(|machine| machine.ready && !machine.cordoned),
+        AnyMachine => !observed.is_on_lost_machine(pod),
+    };
+    intent.pool(&seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
+        && pod.pull == intent.pull
+        && is_place_usable
+        && !(preflight.was_given_up
+            && pod.is_overdue(observed.now, intent.update.timeout.saturating_add(FAILURE_SECONDS)))
+        && observed.sets.get(seat).is_some_and(|set| set.replicas > 0)
+        && observed.pod(seat).is_none_or(|present| is_needed(intent, observed, present))
+        && !observed.is_removed(seat)
+}
+
+fn current<'a>(
+    intent: &'a Intent,
+    observed: &'a ObservedCluster,
+    seat: &'a Seat,
+) -> impl Iterator<Item = &'a Preflight> {
+    let all = observed.preflights.iter();
+    all.filter(move |preflight| preflight.pod.seat == *seat && is_current(intent, observed, preflight))
+}
+
+fn find<'a>(
+    intent: &'a Intent,
+    observed: &'a ObservedCluster,
+    seat: &'a Seat,
+    place: PreflightPlace,
+) -> Option<&'a Pod> {
+    Some(&current(intent, observed, seat).find(|preflight| preflight.place == place)?.pod)
+}
+
+fn is_machine_open(observed: &ObservedCluster, seat: &Seat) -> bool {
+    observed
+        .machine_of(seat)
+        .is_none_or(|machine| !machine.cordoned && !machine.unselected_by.contains(&seat.pool))
+}
+
+fn is_refused(observed: &ObservedCluster, preflight: &Pod) -> bool {
+    preflight.is_unschedulable() && preflight.is_overdue(observed.now, REFUSAL_SECONDS)
+}
+
+fn await_result(intent: &Intent, observed: &ObservedCluster, pod: &Pod, preflight: &Pod) -> Decision {
+    let timeout = intent.update.timeout;
+    let message = format!(
+        "{} is not restarted, because its new pod would not start: {}",
+        pod.name,
+        preflight.failure()
+    );
+    if preflight.is_unschedulable() && preflight.is_overdue(observed.now, SCHEDULING_SECONDS) {
+        return Decision::CannotAct(Problem::pending(intent, observed, preflight, message));
+    }
+    let has_problem = preflight.machine.is_some() && !preflight.problem.is_empty();
+    if preflight.is_overdue(observed.now, if has_problem { timeout.min(FAILURE_SECONDS) } else { timeout }) {
+        return Decision::CannotAct(Problem { reason: Reason::PodFailing, message });
+    }
+    let problem =
+        Some(&preflight.problem).filter(|problem| !problem.is_empty()).or(preflight.warning.as_ref());
+    let problem = problem.map(|problem| format!(" ({problem})")).unwrap_or_default();
+    Decision::Wait(format!("{} tries the change before {} restarts{problem}", preflight.name, pod.name))
+}
