@@ -145,7 +145,7 @@ count_machines() {
 }
 
 main() {
-    local machines scenarios s3_server started=$SECONDS
+    local machines scenarios s3_server kstatus started=$SECONDS
     machines=$(count_machines "$@")
     if is_existing; then
         machines=1
@@ -166,6 +166,11 @@ main() {
     if [[ ${1:-} =~ ^(torture|upgrade)$ ]]; then
         s3_server=$("$cluster" tool versitygw)
         PATH=$PATH:${s3_server%/*}
+    fi
+    if [[ $# -eq 0 || " $* " = *" 35 "* ]]; then
+        "$cluster" tool helm4 >/dev/null
+        kstatus=$("$cluster" tool kstatus)
+        PATH=$PATH:${kstatus%/*}
     fi
     rm -rf "$logs/cluster"
 

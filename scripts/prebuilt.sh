@@ -9,6 +9,7 @@ set -euo pipefail
 
 case $1 in
     cargo-deny | helm) packages=(cargo-deny=0.19.0 kubernetes-helm=3.19.0) ;;
+    helm4) packages=(kubernetes-helm=4.2.0) ;;
     kube* | etcd | coredns) packages=(kubernetes-{server,node,client}"=${TRILITH_KUBERNETES_VERSION:-1.34.3}" etcd=3.4.16 coredns=1.8.4) ;;
     grpcurl) packages=(grpcurl=1.9.3) ;;
     buf) packages=(buf=1.66.0) ;;
@@ -34,4 +35,4 @@ if [ ! -e "$folder/complete" ]; then
         --override-channels --channel conda-forge "${packages[@]}" </dev/null >&2
     touch "$folder/complete"
 fi
-echo "$folder/bin/$1"
+echo "$folder/bin/${1/#helm4/helm}"

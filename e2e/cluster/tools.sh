@@ -46,8 +46,14 @@ build_tool() {
             [ -x "$bin/grpcurl" ] || GOBIN=$bin go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3
             return
             ;;
-        provisioner)
-            module=$here/provisioner
+        helm4)
+            "$scripts/prerequisites.sh" go-1.21
+            [ -x "$bin/v4/helm" ] || GOBIN=$bin/v4 go install helm.sh/helm/v4/cmd/helm@v4.2.0
+            ln -sf v4/helm "$bin/helm4"
+            return
+            ;;
+        provisioner | kstatus)
+            module=$here/$name
             package=.
             compiler_flags=$unoptimised
             ;;
@@ -70,7 +76,7 @@ build_tool() {
 # where_is NAME: prints the path of a tool. Other major versions of Helm render charts differently.
 where_is() {
     case $1 in
-        kubectl | actionlint | buf | grpcurl | versitygw) ;;
+        kubectl | actionlint | buf | grpcurl | versitygw | helm4 | kstatus) ;;
         helm)
             if ! [[ $(helm version --short 2>/dev/null) = v3.* ]]; then
                 one_at_a_time build_tool helm >&2
@@ -78,7 +84,7 @@ where_is() {
                 return
             fi
             ;;
-        *) fail "$1 is not a known tool; choose kubectl, helm, actionlint, buf, grpcurl or versitygw" ;;
+        *) fail "$1 is not a known tool; choose kubectl, helm, helm4, kstatus, actionlint, buf, grpcurl or versitygw" ;;
     esac
     build_missing "$1" >&2
     PATH=$PATH:$bin command -v "$1"

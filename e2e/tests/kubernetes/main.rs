@@ -18,11 +18,14 @@ mod faults;
 mod fence;
 mod full_volume;
 mod grpc_stubs;
+mod held_evictions;
+mod helm_wait;
 mod lost_claim;
 mod lost_machine;
 mod lost_namespace;
 mod lost_volumes;
 mod lost_zone;
+mod migration;
 mod network_cut;
 mod operator_upgrade;
 mod out_of_memory;
@@ -84,7 +87,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 34] = [
+static SCENARIOS: [Scenario; 37] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -119,6 +122,9 @@ static SCENARIOS: [Scenario; 34] = [
     scenario(32, "rotation", Machines, |stage| Box::pin(rotation::run(stage))),
     scenario(33, "celery", Api, |stage| Box::pin(celery::run(stage))),
     scenario(34, "grpc-stubs", Machines, |stage| Box::pin(grpc_stubs::run(stage))),
+    scenario(35, "helm-wait", Api, |stage| Box::pin(helm_wait::run(stage))),
+    scenario(36, "migration", Machines, |stage| Box::pin(migration::run(stage))),
+    scenario(37, "held-evictions", Machines, |stage| Box::pin(held_evictions::run(stage))),
 ];
 
 /// These run only on request, by their names.
