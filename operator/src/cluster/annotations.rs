@@ -1,5 +1,8 @@
 //! Annotations and labels in which the operator stores its state across restarts.
 
+use kube::ResourceExt;
+use serde::de::DeserializeOwned;
+
 /// On a `StatefulSet`: the state of the update of its pool, as JSON.
 pub const UPDATE: &str = "kv.trilith.dev/update";
 /// On a `StatefulSet`: what applies only to its node, as JSON.
@@ -10,3 +13,8 @@ pub const DECLARED_VOLUME: &str = "kv.trilith.dev/declared-volume";
 pub const DRAINED_NODE: &str = "kv.trilith.dev/drained-node";
 /// On a pod: the prefix of a label for each pod that it replaces.
 pub const REPLACES: &str = "replaces.kv.trilith.dev/";
+
+/// The record in an annotation of an object, or the empty one.
+pub fn record<T: DeserializeOwned + Default>(object: &impl ResourceExt, name: &str) -> T {
+    object.annotations().get(name).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+}

@@ -19,9 +19,8 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kube::{Api, Client, ResourceExt};
 use placement::{ClusterId, NodeId};
 use proto::v1::BackupSource;
-use serde::de::DeserializeOwned;
 
-use super::annotations::{DECLARED_VOLUME, DRAINED_NODE, NODE};
+use super::annotations::{self, DECLARED_VOLUME, DRAINED_NODE, NODE};
 use super::machines;
 use super::notes::Notes;
 use super::objects::{
@@ -499,7 +498,7 @@ fn claim_of(
         }),
         attributes_class: spec.volume_attributes_class_name.clone().filter(|name| !name.is_empty()),
         modify_problem: modify_problem(claim),
-        declared: annotation(claim, DECLARED_VOLUME),
+        declared: annotations::record(claim, DECLARED_VOLUME),
         requested: requested.and_then(|size| ByteQuantity::new(&size.0).bytes().ok()).unwrap_or_default(),
         growable: known.map(|class| class.allow_volume_expansion == Some(true)),
         resize_problem: error_in(claim, &["ControllerResizeError", "NodeResizeError"]).unwrap_or_default(),
@@ -535,11 +534,6 @@ fn modify_problem(claim: &core::PersistentVolumeClaim) -> Option<String> {
     error_in(claim, &["ModifyVolumeError"]).or_else(|| (change.status != "InProgress").then(status))
 }
 
-/// A record of the operator in an annotation, or the empty one.
-fn annotation<T: DeserializeOwned + Default>(object: &impl ResourceExt, name: &str) -> T {
-    object.annotations().get(name).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
-}
-
 pub(super) fn set_of(set: &StatefulSet) -> Set {
     let spec = set.spec.as_ref();
     let template = spec.and_then(|spec| spec.template.metadata.as_ref()?.annotations.as_ref());
@@ -549,7 +543,7 @@ pub(super) fn set_of(set: &StatefulSet) -> Set {
             .map_or(0, |replicas| u32::try_from(replicas).unwrap_or(0)),
         restarted_at: restart_requests(template).kubectl,
         created: set.creation_timestamp().map_or(0, |time| time.0.as_second()),
-        own: annotation(set, NODE),
+        own: annotations::record(set, NODE),
     }
 }
 

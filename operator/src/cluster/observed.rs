@@ -435,6 +435,13 @@ impl Pod {
     }
 }
 
+impl Machine {
+    /// Whether it can run a new pod of a pool, if other pods leave room.
+    pub fn can_run(&self, pool: &str) -> bool {
+        self.ready && self.suits.contains(pool)
+    }
+}
+
 impl Claim {
     /// The node that owns the data, unless the claim records its removal.
     pub fn member(&self) -> Option<NodeId> {
@@ -465,13 +472,10 @@ impl ObservedCluster {
         scheduled.or_else(|| self.machine_of_disk(seat))
     }
 
-    /// The names of the machines that suit the spec of a pool, and have no pod of the cluster.
-    pub fn free_machines(&self, pool: &str) -> impl Iterator<Item = &String> {
-        let suitable =
-            self.machines.iter().filter(move |(_, machine)| machine.ready && machine.suits.contains(pool));
-        suitable
-            .map(|(name, _)| name)
-            .filter(|name| self.pods.iter().all(|pod| pod.machine.as_ref() != Some(name)))
+    /// Whether a machine without a pod of the cluster can run one of a pool.
+    pub fn has_free_machine(&self, pool: &str) -> bool {
+        let is_free = |name| self.pods.iter().all(|pod| pod.machine.as_ref() != Some(name));
+        self.machines.iter().any(|(name, machine)| machine.can_run(pool) && is_free(name))
     }
 
     /// The claims that are being deleted although they have the data of a node. Only their pods keep them.

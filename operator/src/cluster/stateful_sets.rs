@@ -13,7 +13,7 @@ use kube::ResourceExt;
 use placement::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::annotations::{NODE, UPDATE};
+use super::annotations::{self, NODE, UPDATE};
 use super::objects::pod::{self, CONTAINER, REQUIRED, SECURITY_VARIABLE};
 use super::objects::stateful_set::{StatefulSetParams, stateful_set};
 use super::objects::{names, placement as scheduling};
@@ -41,7 +41,7 @@ pub struct StoredUpdate {
 
 impl StoredUpdate {
     pub fn of(set: &StatefulSet) -> Self {
-        set.annotations().get(UPDATE).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+        annotations::record(set, UPDATE)
     }
 }
 

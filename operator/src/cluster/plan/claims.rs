@@ -131,12 +131,14 @@ pub(super) fn update_claims(
     }
     for pool in &intent.pools {
         problems.extend(too_small(pool, observed));
+        let size = claim_size(pool, observed);
+        let declared = declared_size(pool, observed);
         // Only a bound claim can change.
         let bound = in_use(pool, observed).filter(|claim| claim.volume == Volume::Bound);
         for claim in bound.filter(|claim| !is_outdated(pool, observed, claim)) {
             // Each step records what is declared, so a claim takes one at a time.
             let modification = modify(pool, claim, problems);
-            steps.extend(grow(pool, observed, claim, problems).or(modification));
+            steps.extend(grow(claim, size, declared, problems).or(modification));
         }
     }
     steps
@@ -154,15 +156,10 @@ fn too_small(pool: &PoolIntent, observed: &ObservedCluster) -> Option<Problem> {
     })
 }
 
-fn grow(
-    pool: &PoolIntent,
-    observed: &ObservedCluster,
-    claim: &Claim,
-    problems: &mut Vec<Problem>,
-) -> Option<Step> {
+/// `to` is the size of the claims of its pool, and `declared` the one that they record.
+fn grow(claim: &Claim, to: u64, declared: u64, problems: &mut Vec<Problem>) -> Option<Step> {
     let mut report = |message| problems.push(Problem { reason: Reason::VolumeCannotGrow, message });
     let from = claim.requested;
-    let to = claim_size(pool, observed);
     let cannot_grow = to > from && claim.growable == Some(false);
     if cannot_grow {
         let size = ByteQuantity::from(from);
@@ -174,7 +171,7 @@ fn grow(
     if !claim.resize_problem.is_empty() {
         report(format!("claim {}: {}", claim.name, claim.resize_problem));
     }
-    let declared = DeclaredVolume { size: declared_size(pool, observed), ..claim.declared.clone() };
+    let declared = DeclaredVolume { size: declared, ..claim.declared.clone() };
     (to > from && !cannot_grow).then(|| Step::GrowClaim { claim: claim.name.clone(), from, to, declared })
 }
 

@@ -10,12 +10,12 @@
 //!
 //! If a preflight pod fails in another way, the update waits and names the cause. It goes on once the pod passes.
 //! If the API server rejects the preflight pod, the node restarts without one, unless it would have to find another
-//! machine and none is known. A rollback is then the safety net,
-//! as it is for a node that fails only with its data.
+//! machine and none is known. A rollback is then the safety net, as it is for a node that fails only with its data.
 
 use crds::conditions::Reason;
 
 use super::due::{has_lost_its_labels, is_restart_requested};
+use super::timers::is_machine_closed;
 use super::{Decision, Problem, Step};
 use crate::cluster::intent::Intent;
 use crate::cluster::objects::names;
@@ -52,7 +52,7 @@ pub(super) fn check(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> O
     let [same, any] = [SameMachine, AnyMachine].map(|place| find(intent, observed, seat, place));
     let can_move = observed.machine_of_disk(seat).is_none();
     match any.or(same) {
-        None if can_move && !is_machine_open(observed, seat) => create(AnyMachine),
+        None if can_move && is_machine_closed(observed, seat) => create(AnyMachine),
         None => create(SameMachine),
         Some(last) if any.is_none() && can_move && is_refused(observed, last) => create(AnyMachine),
         Some(last) => Some(await_result(intent, observed, pod, last)),
@@ -78,7 +78,7 @@ pub(super) fn finds_no_machine(intent: &Intent, observed: &ObservedCluster, seat
     };
     let mut others =
         observed.machines.iter().filter(|(name, _)| !reachable.contains(*name) && !has_node(name));
-    let has_alternative = others.any(|(_, machine)| machine.ready && machine.suits.contains(&seat.pool));
+    let has_alternative = others.any(|(_, machine)| machine.can_run(&seat.pool));
     let timeout = if has_alternative { SCHEDULING_SECONDS } else { intent.update.timeout };
     !current(intent, observed, seat).any(|preflight| preflight.has_passed)
         && preflight.is_overdue(observed.now, timeout)
@@ -109,8 +109,7 @@ fn has_other_machine(observed: &ObservedCluster, pod: &Pod) -> bool {
     let reachable = observed.claim(&pod.seat).and_then(|claim| claim.machines.as_ref());
     observed.machines.iter().any(|(name, machine)| {
         Some(name) != pod.machine.as_ref()
-            && machine.ready
-            && machine.suits.contains(&pod.seat.pool)
+            && machine.can_run(&pod.seat.pool)
             && reachable.is_none_or(|reachable| reachable.contains(name))
     })
 }
@@ -149,12 +148,6 @@ fn find<'a>(
     place: PreflightPlace,
 ) -> Option<&'a Pod> {
     Some(&current(intent, observed, seat).find(|preflight| preflight.place == place)?.pod)
-}
-
-fn is_machine_open(observed: &ObservedCluster, seat: &Seat) -> bool {
-    observed
-        .machine_of(seat)
-        .is_none_or(|machine| !machine.cordoned && !machine.unselected_by.contains(&seat.pool))
 }
 
 fn is_refused(observed: &ObservedCluster, preflight: &Pod) -> bool {

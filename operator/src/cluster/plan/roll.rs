@@ -387,7 +387,7 @@ fn failure(
     let cause = if pod.lacks_image {
         FailureCause::MissingImage { pull: pod.pull.clone() }
     } else if pod.is_unschedulable()
-        && observed.free_machines(pool).next().is_none()
+        && !observed.has_free_machine(pool)
         && !observed.has_member_data(&pod.seat)
     {
         FailureCause::MissingMachine

@@ -35,7 +35,7 @@ fn lasting_failure<'a>(
     let failed = observed.templates.get(pool)?.update.failure_of(&intent.pool(pool)?.inputs)?;
     let lasts = match &failed.cause {
         FailureCause::MissingImage { pull } => *pull == intent.pull,
-        FailureCause::MissingMachine => observed.free_machines(pool).next().is_none(),
+        FailureCause::MissingMachine => !observed.has_free_machine(pool),
         FailureCause::Other => true,
     };
     lasts.then_some(failed)

@@ -69,7 +69,8 @@ fn is_out_of_service(observed: &ObservedCluster, seat: &Seat, node: &NodeView) -
     !is_in_service && !observed.pod(seat).is_some_and(|pod| pod.fenced)
 }
 
-fn is_machine_closed(observed: &ObservedCluster, seat: &Seat) -> bool {
+/// Whether the machine of a seat would not accept its pod again.
+pub(super) fn is_machine_closed(observed: &ObservedCluster, seat: &Seat) -> bool {
     observed
         .machine_of(seat)
         .is_some_and(|machine| machine.cordoned || machine.unselected_by.contains(&seat.pool))

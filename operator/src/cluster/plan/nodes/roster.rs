@@ -99,9 +99,7 @@ impl<'a> Roster<'a> {
     /// The machines without a node that could run one of a pool. Only the scheduler knows whether they are full.
     pub fn free_machines(&self, pool: &str) -> impl Iterator<Item = &Machine> {
         let free = self.observed.machines.iter().filter(move |(name, machine)| {
-            machine.ready
-                && machine.suits.contains(pool)
-                && self.members.iter().all(|member| member.machine != *name)
+            machine.can_run(pool) && self.members.iter().all(|member| member.machine != *name)
         });
         free.map(|(_, machine)| machine)
     }
