@@ -32,7 +32,7 @@ mod raise;
 mod rebalance;
 mod restore;
 mod roll;
-mod rolled_back;
+mod rollback;
 mod security;
 mod step;
 #[cfg(test)]
@@ -181,14 +181,13 @@ pub fn plan(intent: &Intent, observed: &ObservedCluster) -> Plan {
     plan.steps.extend(declare::declare(intent, observed));
     plan.steps.extend(restore::start(intent, observed));
     plan.steps.extend(displaced::keep_templates(intent, observed));
-    plan.steps.extend(roll::update_good_templates(intent, observed));
-    let rollbacks = roll::roll_back(intent, observed);
+    plan.steps.extend(rollback::update_good_templates(intent, observed));
+    let rollbacks = rollback::roll_back(intent, observed);
     let rolls_back = !rollbacks.is_empty();
     plan.steps.extend(rollbacks);
     if !rolls_back {
         plan.steps.extend(admission::recover_missing_pods(intent, observed));
-        let switches = displaced::switch_templates(intent, observed);
-        plan.steps.extend(switches.filter(|step| !plan.steps.contains(step)).collect::<Vec<_>>());
+        add_new_steps(&mut plan.steps, displaced::switch_templates(intent, observed));
     }
     plan.problems
         .extend(intent.pools.iter().filter_map(|pool| admission::rejected_pod(intent, observed, &pool.name)));
@@ -196,7 +195,7 @@ pub fn plan(intent: &Intent, observed: &ObservedCluster) -> Plan {
     let has_problem = |reason| plan.problems.iter().any(|problem| problem.reason == reason);
     // The rejected template may only be in use because of the rollback.
     if has_problem(Reason::ObjectRejected) && !has_problem(Reason::RolledBack) {
-        plan.problems.extend(rolled_back::rolled_back_problem(intent, observed));
+        plan.problems.extend(rollback::rolled_back_problem(intent, observed));
     }
     plan.problems.extend(claim_problems);
     if rolls_back {
@@ -209,6 +208,15 @@ pub fn plan(intent: &Intent, observed: &ObservedCluster) -> Plan {
     plan.postponed = roll::postponed(intent, observed);
     plan.update_templates();
     plan
+}
+
+/// Adds those steps that are not planned yet.
+fn add_new_steps(planned: &mut Vec<Step>, steps: impl IntoIterator<Item = Step>) {
+    for step in steps {
+        if !planned.contains(&step) {
+            planned.push(step);
+        }
+    }
 }
 
 /// The seconds until the next reconcile.

@@ -12,9 +12,9 @@
 use crds::conditions::Reason;
 
 use crate::cluster::intent::{Intent, PoolIntent};
-use crate::cluster::observed::{MissingPod, NewPod, ObservedCluster, POD_CREATION_SECONDS, Seat};
+use crate::cluster::observed::{MissingPod, NewPod, ObservedCluster, POD_CREATION_SECONDS, Pod, Seat};
 
-use super::rolled_back::was_rolled_back;
+use super::rollback::was_rolled_back;
 use super::{Gate, Plan, Problem, Step, Template};
 
 /// The seconds between two retries of a missing pod that a dry run admits.
@@ -155,6 +155,11 @@ fn is_corrected(
     let good = observed.good_inputs(&pool.name);
     let is_useless = is_rejected(&missing.inputs) && good != Some(&missing.inputs);
     may_switch(intent, observed, pool) && (!is_rejected(&pool.inputs) || is_useless)
+}
+
+/// Whether a dry run has rejected this pod with the declared template.
+pub(super) fn is_correction_rejected(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
+    intent.pool(&pod.seat.pool).is_some_and(|pool| observed.rejection(&pod.seat, &pool.inputs).is_some())
 }
 
 /// Whether the spec has a change for the pool that may be tried.

@@ -14,7 +14,7 @@
 
 use crds::conditions::Reason;
 
-use super::due::{has_lost_its_labels, is_restart_requested};
+use super::due::is_due;
 use super::timers::is_machine_closed;
 use super::{Decision, Problem, Step};
 use crate::cluster::intent::Intent;
@@ -27,11 +27,12 @@ const REFUSAL_SECONDS: i64 = 10;
 /// A preflight pod has failed if it has a problem after this many seconds. A registry may fail for a moment.
 const FAILURE_SECONDS: i64 = 60;
 
-/// What has to happen before a pod restarts. None: nothing.
+/// What has to happen before a pod restarts. None: nothing. Even with the same template, its machine or its
+/// registry may have changed.
 pub(super) fn check(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Option<Decision> {
     let seat = &pod.seat;
     let has_passed = current(intent, observed, seat).any(|preflight| preflight.has_passed);
-    if !pod.ready || !is_needed(intent, observed, pod) || has_passed {
+    if !pod.ready || !is_due(intent, observed, pod) || has_passed {
         return None;
     }
     let create = |place| match observed.rejected_preflights.get(&place) {
@@ -97,13 +98,6 @@ pub(super) fn clean_up(intent: &Intent, observed: &ObservedCluster) -> Vec<Step>
         .collect()
 }
 
-/// Whether a pod is due to restart. Even with the same template, its machine or its registry may have changed.
-fn is_needed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
-    intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs != pod.inputs)
-        || is_restart_requested(intent, observed, pod)
-        || has_lost_its_labels(intent, observed, &pod.seat)
-}
-
 /// Whether another machine suits the spec and can mount the volume of a pod. It may still be full.
 fn has_other_machine(observed: &ObservedCluster, pod: &Pod) -> bool {
     let reachable = observed.claim(&pod.seat).and_then(|claim| claim.machines.as_ref());
@@ -128,7 +122,7 @@ fn is_current(intent: &Intent, observed: &ObservedCluster, preflight: &Preflight
         && !(preflight.was_given_up
             && pod.is_overdue(observed.now, intent.update.timeout.saturating_add(FAILURE_SECONDS)))
         && observed.sets.get(seat).is_some_and(|set| set.replicas > 0)
-        && observed.pod(seat).is_none_or(|present| is_needed(intent, observed, present))
+        && observed.pod(seat).is_none_or(|present| is_due(intent, observed, present))
         && !observed.is_removed(seat)
 }
 

@@ -4,8 +4,7 @@
 //! with the fewest leaders first, and the pod of the metadata leader last. The `StatefulSets` only
 //! change pods that are deleted, and every pod that is recreated for any reason gets the current
 //! template. So a new template is applied only when the first pod is about to restart with it, after
-//! its [`preflight`]. If that pod does not become ready in time, the template is rolled back, and the
-//! pod restarts with the last good one.
+//! its [`preflight`]. After a [rollback](super::rollback), that pod restarts with the last good one.
 //!
 //! Pods that never ran or crash again and again get another template without a majority of the
 //! nodes: Kubernetes shows that they do not work, and no node can respond if all of them crash.
@@ -14,22 +13,18 @@ use crds::cluster::RebalanceMode;
 use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, ObservedCluster, Pod, PoolTemplate, RestartRequests};
-use crate::cluster::update::{FailedChange, FailureCause, GoodTemplate};
+use crate::cluster::observed::{Identity, ObservedCluster, Pod, RestartRequests};
 use crate::dataplane::{ClusterView, NodeView};
 
-use super::displaced::{has_moved_nodes, is_displaced, release_template};
-use super::due::{has_lost_its_labels, is_restart_requested};
-use super::rolled_back::{rolled_back_problem, was_rolled_back};
-use super::{Decision, Gate, Problem, Step, admission, preflight};
+use super::admission::is_correction_rejected;
+use super::displaced::{is_displaced, release_template};
+use super::due::{can_retry_pull, due_pods, is_absent, is_restart_requested, outdated, updated};
+use super::rollback::{roll_back, rolled_back_pods, rolled_back_problem, was_rolled_back};
+use super::{Decision, Gate, Problem, Step, add_new_steps, admission, preflight};
 
 /// A changed template must keep a container running for at least this long, in seconds, before the
 /// next stuck pod gets it.
 const MIN_TRIAL_SECONDS: i64 = 10;
-/// While another node is down, a change with which a pod fails is rolled back after this many
-/// seconds, if the timeout is longer: the partitions may need the node. So is a change with which a pod
-/// is rejected, because more time does not help.
-const URGENT_ROLLBACK_SECONDS: i64 = 60;
 
 /// Restarts the next pod.
 pub(super) fn decide(intent: &Intent, observed: &ObservedCluster) -> Decision {
@@ -138,15 +133,6 @@ pub(super) fn postponed(intent: &Intent, observed: &ObservedCluster) -> Option<P
     Some(Problem { reason: Reason::OutsideMaintenanceWindow, message })
 }
 
-/// The pods that have to restart: for a changed spec, on request, or to move to a machine that their pool selects.
-fn due_pods<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
-    let others = updated(intent, observed).filter(move |pod| {
-        is_restart_requested(intent, observed, pod)
-            || (intent.repair.enabled && pod.ready && has_lost_its_labels(intent, observed, &pod.seat))
-    });
-    outdated(intent, observed).chain(others)
-}
-
 /// All pods match the spec. If a template still differs, the next new pod would not match. This
 /// happens if the last pod of a rolled back change became ready after all, or if the change was
 /// reverted in the spec.
@@ -203,8 +189,7 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &ObservedCluster) ->
         {
             return Decision::Wait(why);
         }
-        let switch = switch(intent, observed, pod);
-        steps.extend(switch.into_iter().filter(|step| !steps.contains(step)).collect::<Vec<_>>());
+        add_new_steps(&mut steps, switch(intent, observed, pod));
         steps.push(restart_stuck(pod));
         if observed.was_created() {
             break;
@@ -219,12 +204,7 @@ pub(super) fn restart_unused_pods(intent: &Intent, observed: &ObservedCluster) -
     let unused = |pod: &&Pod| pod.can_join() && !intent.update.paused;
     let mut steps = Vec::new();
     for pod in outdated(intent, observed).filter(unused) {
-        steps.extend(
-            switch(intent, observed, pod)
-                .into_iter()
-                .filter(|step| !steps.contains(step))
-                .collect::<Vec<_>>(),
-        );
+        add_new_steps(&mut steps, switch(intent, observed, pod));
         steps.push(restart_step(pod, Gate::NotInCluster));
     }
     steps
@@ -267,203 +247,6 @@ fn unproven_change(intent: &Intent, observed: &ObservedCluster, stuck: &Pod) -> 
     Some(format!("{} tests the changed template before {} gets it{problem}", tested.name, stuck.name))
 }
 
-/// Whether a pod waits for its image and the pull settings have changed since.
-pub(super) fn can_retry_pull(intent: &Intent, pod: &Pod) -> bool {
-    pod.lacks_image && pod.pull != intent.pull
-}
-
-/// The pods that are not ready with a change, although their `StatefulSets` have an earlier template again:
-/// the change was rolled back, or cannot run where their volumes are.
-fn rolled_back_pods<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
-    uncorrected(intent, observed).filter(move |pod| {
-        let Some(template) = observed.templates.get(&pod.seat.pool) else { return false };
-        let is_rolled_back = template.update.failure_of(&pod.inputs).is_some()
-            && template.update.good_inputs() == Some(&template.inputs)
-            && reads_data(observed, template);
-        !pod.ready
-            && !pod.deleting
-            && !observed.must_keep_pod(&pod.seat)
-            && (is_rolled_back || observed.keeps_template(&pod.seat))
-            && observed.inputs_at(&pod.seat) != Some(&pod.inputs)
-    })
-}
-
-/// Whether the program of the last good template can read the data: the cluster version was not
-/// raised since.
-fn reads_data(observed: &ObservedCluster, template: &PoolTemplate) -> bool {
-    template.update.good.as_ref().map(|good| good.cluster_version) == observed.cluster_version()
-}
-
-/// Keeps the targets of rollbacks up to date. The template of a pool is good once all its pods are
-/// ready; absent pods are ignored. It is no longer good if pods crash with it and the cluster has no
-/// majority: a change that may help must not be rolled back then.
-pub(super) fn update_good_templates(intent: &Intent, observed: &ObservedCluster) -> Vec<Step> {
-    let absent = |pod: &Pod| observed.data.known().is_some_and(|view| is_absent(intent, observed, view, pod));
-    let Some(cluster_version) = observed.cluster_version() else { return Vec::new() };
-    let steps = observed.templates.iter().filter_map(|(pool, template)| {
-        let pods: Vec<&Pod> = observed.started_seats(pool).filter_map(|seat| observed.pod(seat)).collect();
-        let crashes =
-            |pod: &&Pod| template.update.good_inputs() == Some(&pod.inputs) && pod.is_crashing(observed.now);
-        if observed.data.known().is_none() && pods.iter().any(crashes) {
-            return Some(Step::ForgetGoodTemplate { pool: pool.clone() });
-        }
-        let good = |pod: &Pod| pod.ready && !pod.deleting && pod.inputs == template.inputs;
-        let record = GoodTemplate { inputs: template.inputs.clone(), cluster_version };
-        let is_recorded = template.update.good.as_ref() == Some(&record);
-        let is_proven = observed.missing_pod(pool).is_none()
-            && pods.iter().any(|pod| good(pod))
-            && pods.iter().all(|pod| good(pod) || absent(pod));
-        (is_proven && !is_recorded).then(|| Step::RecordGoodTemplate { pool: pool.clone(), good: record })
-    });
-    steps.collect()
-}
-
-fn outdated<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
-    observed.pods.iter().filter(|pod| {
-        observed.sets.contains_key(&pod.seat)
-            && !observed.is_removed(&pod.seat)
-            && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs != pod.inputs)
-    })
-}
-
-fn updated<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
-    observed.pods.iter().filter(|pod| {
-        observed.sets.contains_key(&pod.seat)
-            && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
-    })
-}
-
-/// The pods for which the spec has no other template, or only one that would be rejected.
-fn uncorrected<'a>(intent: &'a Intent, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
-    let rejected = outdated(intent, observed).filter(|pod| is_correction_rejected(intent, observed, pod));
-    updated(intent, observed).chain(rejected)
-}
-
-/// Whether a dry run has rejected this pod with the declared template.
-fn is_correction_rejected(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
-    intent.pool(&pod.seat.pool).is_some_and(|pool| observed.rejection(&pod.seat, &pool.inputs).is_some())
-}
-
-/// Restores the last good template if a changed pod has failed or is rejected. This does not wait for
-/// other operations, because any pod that is recreated in the meantime would be broken too.
-pub(super) fn roll_back(intent: &Intent, observed: &ObservedCluster) -> Vec<Step> {
-    let pools = observed.templates.iter().filter(|(_, template)| reads_data(observed, template));
-    pools
-        .filter_map(|(pool, template)| {
-            let back_to = template.update.good_inputs().filter(|good| **good != template.inputs)?.clone();
-            let failed = failure(intent, observed, pool, template)?;
-            Some(Step::RollBackTemplate { pool: pool.clone(), failed, back_to })
-        })
-        .collect()
-}
-
-/// How the template of a pool has failed. None: it has not.
-fn failure(
-    intent: &Intent,
-    observed: &ObservedCluster,
-    pool: &str,
-    template: &PoolTemplate,
-) -> Option<FailedChange> {
-    let inputs = template.inputs.clone();
-    if has_moved_nodes(observed, pool, &inputs) {
-        return None;
-    }
-    let timeout = intent.update.timeout.min(URGENT_ROLLBACK_SECONDS);
-    let rejected =
-        admission::failed_pod(intent, observed, pool).filter(|pod| observed.now - pod.since >= timeout);
-    if let Some(missing) = rejected {
-        let message = observed.why_missing(&missing).unwrap_or_default().to_owned();
-        return Some(FailedChange {
-            inputs,
-            pod: intent.pod_name(&missing.seat),
-            cause: FailureCause::Other,
-            message,
-        });
-    }
-    let mut changed =
-        uncorrected(intent, observed).filter(|pod| pod.seat.pool == pool && pod.inputs == inputs);
-    let pod =
-        changed.find(|pod| has_failed(intent, observed, pod) || prevents_repair(intent, observed, pod))?;
-    let cause = if pod.lacks_image {
-        FailureCause::MissingImage { pull: pod.pull.clone() }
-    } else if pod.is_unschedulable()
-        && !observed.has_free_machine(pool)
-        && !observed.has_member_data(&pod.seat)
-    {
-        FailureCause::MissingMachine
-    } else {
-        FailureCause::Other
-    };
-    Some(FailedChange { inputs: inputs.clone(), pod: pod.name.clone(), cause, message: pod.failure() })
-}
-
-/// Whether a lost node waits for a replacement that finds no machine with a change of the scheduling rules.
-fn prevents_repair(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
-    let Some(view) = observed.data.known() else { return false };
-    let is_lost = |node: &NodeView| !node.alive && node.unreachable_seconds >= intent.repair.delay;
-    pod.is_unschedulable()
-        && pod.is_overdue(observed.now, intent.update.timeout.min(URGENT_ROLLBACK_SECONDS))
-        && view.under_replicated > 0
-        && view.nodes.values().any(is_lost)
-        && view.node_named(&pod.name).is_none()
-        && observed.started_seats(&pod.seat.pool).any(|seat| observed.keeps_template(seat))
-}
-
-/// Whether a changed pod did not become ready in time.
-fn has_failed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
-    let now = observed.now;
-    let timeout = intent.update.timeout;
-    let view = observed.data.known();
-    let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
-    let lacks_nodes = view.is_none_or(|view| view.nodes.values().any(is_down));
-    let works_elsewhere = observed.works_elsewhere(pod);
-    let has_node =
-        view.map_or(observed.has_member_data(&pod.seat), |view| view.node_named(&pod.name).is_some());
-    let container_fails = pod.is_stuck(now) && pod.machine.is_some() && !pod.problem.is_empty();
-    // A pod without a node may only have a broken machine. It counts if no node can try the change instead.
-    let can_node_try = !lacks_nodes && can_node_try(observed, &pod.seat.pool);
-    let is_only_trial = container_fails && !can_node_try && !works_elsewhere;
-    // A lost machine is not caused by the change, and neither is a volume that cannot be created.
-    let has_other_cause = observed.is_on_lost_machine(pod)
-        || observed.is_stranded(pod)
-        || observed.keeps_template(&pod.seat)
-        || observed.selected_machine(&pod.seat).is_some();
-    let is_evidence = (has_node || is_only_trial) && !has_other_cause;
-    // A node that opens its data may need hours, and would start from the beginning.
-    if pod.deleting || pod.is_starting() || !is_evidence {
-        return false;
-    }
-    // A pod that is recreated with new pull settings may still be in the cache after its deletion.
-    if !intent.update.paused && can_retry_pull(intent, pod) {
-        return false;
-    }
-    if pod.is_stuck(now) {
-        let is_urgent = container_fails && lacks_nodes;
-        let within = if is_urgent { timeout.min(URGENT_ROLLBACK_SECONDS) } else { timeout };
-        return now - pod.created >= within;
-    }
-    // Without a majority, other nodes are the cause. The timeout starts again when they are back.
-    let last_return =
-        match observed.pods.iter().filter(|other| other.ready).map(|other| other.ready_since).max() {
-            Some(ready_since) => ready_since,
-            None if lacks_nodes => return false,
-            None => observed.pods.iter().filter_map(|other| Some(other.running?.since)).max().unwrap_or(0),
-        };
-    // The change may be the cause, unless its node is unreachable, or pods without it have the same problem.
-    let is_unreachable = view.and_then(|view| view.node_named(&pod.name)).is_some_and(|node| !node.alive);
-    let has_outage = is_unreachable || outdated(intent, observed).any(Pod::has_lost_readiness);
-    let is_cut_off = (has_outage && pod.has_lost_readiness()) || (is_unreachable && works_elsewhere);
-    view.is_some() && !is_cut_off && pod.is_overdue(now, timeout) && now - last_return >= timeout
-}
-
-/// Whether an update is about to restart a node of a pool.
-fn can_node_try(observed: &ObservedCluster, pool: &str) -> bool {
-    let nodes = || observed.pods.iter().filter(|pod| observed.has_member_data(&pod.seat));
-    nodes().all(|pod| pod.ready)
-        && nodes().any(|pod| pod.seat.pool == pool && !observed.keeps_template(&pod.seat))
-        && observed.preflights.iter().all(|preflight| preflight.pod.problem.is_empty())
-}
-
 /// Waits for the last restarted pod to become ready, until its timeout. A pod that has failed or was evicted
 /// is no part of an update.
 fn wait_for_last_pod(intent: &Intent, observed: &ObservedCluster, view: &ClusterView) -> Option<String> {
@@ -478,15 +261,6 @@ fn wait_for_last_pod(intent: &Intent, observed: &ObservedCluster, view: &Cluster
             && !observed.is_stranded(pod)
     })?;
     Some(format!("{} is not ready yet", pending.name))
-}
-
-/// Whether a pod is not waited for: it runs no node of the cluster, and is not about to.
-fn is_absent(intent: &Intent, observed: &ObservedCluster, view: &ClusterView, pod: &Pod) -> bool {
-    let is_idle = pod.is_overdue(observed.now, intent.update.timeout)
-        || pod.is_unschedulable()
-        || observed.is_on_lost_machine(pod)
-        || !observed.sets.contains_key(&pod.seat);
-    is_idle && view.node_named(&pod.name).is_none() && !pod.responds()
 }
 
 /// Why the update has to wait for changed pods. None: all are ready.
