@@ -5,7 +5,7 @@ use placement::NodeState;
 
 use super::world::{World, id, pool, seat};
 use crate::cluster::observed::{CurrentRun, Identity, ObservedCluster};
-use crate::cluster::plan::plan;
+use crate::cluster::plan::{Operation, plan};
 use crate::dataplane::DataPlane;
 
 #[test]
@@ -137,6 +137,18 @@ fn lost_nodes_keep_their_data_while_a_partition_has_no_majority() {
     world.intent.pools[0].inputs = "two".to_owned();
     world.intent.pools[0].replicas = 4;
     assert_snapshot!(world.run(80));
+    assert!(world.view().tombstones.is_empty());
+}
+
+#[test]
+fn a_lost_table_with_one_replica_ends_with_the_advice_to_recover() {
+    let mut world = World::settled(3);
+    world.partitions.push([id(3)].into());
+    world.lose("kv-a-2-0", 400);
+    world.run_for_an_hour();
+    let plan = world.plan();
+    assert!(matches!(plan.operation, None | Some(Operation::Rebalance)), "it would hide the advice: {plan}");
+    assert!(plan.problems[0].message.contains("no majority without kv-a-2-0:"), "{plan}");
     assert!(world.view().tombstones.is_empty());
 }
 
