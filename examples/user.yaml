@@ -1,7 +1,7 @@
 # A user, and an application that connects as this user. The operator creates the Secret
 # checkout-trilith with the keys username, password, ca.crt, endpoint (our clients), grpc-target
 # (generated gRPC stubs) and uri (REST). If the cluster has a Redis listener, there is also
-# redis-uri.
+# redis-uri. The keys type, provider, host and port are for Service Binding.
 #
 #   kubectl apply -f examples/user.yaml
 #   kubectl exec deployment/checkout -- trilith put b 2

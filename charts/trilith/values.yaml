@@ -64,7 +64,8 @@ serviceAccount:
 rbac:
   # Creates roles with exactly the permissions that the operator needs.
   create: true
-  # Extends the view, edit and admin roles of Kubernetes to KVClusters and KVTables.
+  # Extends the view, edit and admin roles of Kubernetes to the four resources, and lets Service
+  # Binding controllers read KVUsers.
   userRoles: true
   # Allows the operator to create ServiceMonitors, for KVClusters that enable them.
   serviceMonitors: true
@@ -86,8 +87,7 @@ metrics:
     enabled: false
     labels: {}
     interval: 30s
-  # A Grafana dashboard for the operator and the nodes, in a ConfigMap with the label that Grafana's
-  # sidecar selects.
+  # A Grafana dashboard for the nodes, in a ConfigMap with the label that Grafana's sidecar selects.
   dashboard:
     enabled: false
     labels: {grafana_dashboard: "1"}
@@ -104,7 +104,6 @@ cluster:
   spec:
     pools:
       - name: main
-        replicas: 3
         storage:
           size: 10Gi
 

@@ -192,7 +192,8 @@ pub struct KVClusterSpec {
 
     /// Enabled creates a PodDisruptionBudget that lets Kubernetes evict at most one node at a time,
     /// and none while a partition would lose its quorum. A cluster with one node never has one,
-    /// because its node could not be evicted at all.
+    /// because its node could not be evicted at all. With local volumes, an eviction needs a cordon, and
+    /// waits until the replicas have moved.
     #[serde(default = "Switch::on")]
     pub pod_disruption_budget: Switch,
     /// How nodes are restarted for updates.
@@ -205,7 +206,7 @@ pub struct KVClusterSpec {
     /// How replicas and leaders are balanced across nodes.
     #[serde(default)]
     pub rebalance: Rebalance,
-    /// How the replicas of a lost node are rebuilt on other nodes.
+    /// When nodes are replaced.
     #[serde(default)]
     pub repair: Repair,
     /// What happens to the volume claims of removed nodes.

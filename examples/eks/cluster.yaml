@@ -7,7 +7,6 @@ metadata:
 spec:
   pools:
   - name: main
-    replicas: 3
     resources:
       requests: { cpu: "1", memory: 4Gi }
       limits: { memory: 4Gi }

@@ -67,7 +67,7 @@ rules:
     resources: [services, serviceaccounts]
     verbs: [get, list, watch, create, patch]
   # StatefulSets create the pods. To restart a pod, the operator deletes it. A changed annotation updates the
-  # certificates of a pod at once. The operator creates pods only in dry runs, to learn whether they are admitted.
+  # certificates of a pod at once. The operator creates preflight pods, and those of nodes only in dry runs.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, create, patch, delete]

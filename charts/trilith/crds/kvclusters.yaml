@@ -481,7 +481,7 @@ spec:
                 type: object
               podDisruptionBudget:
                 default: Enabled
-                description: Enabled creates a PodDisruptionBudget that lets Kubernetes evict at most one node at a time, and none while a partition would lose its quorum. A cluster with one node never has one, because its node could not be evicted at all.
+                description: Enabled creates a PodDisruptionBudget that lets Kubernetes evict at most one node at a time, and none while a partition would lose its quorum. A cluster with one node never has one, because its node could not be evicted at all. With local volumes, an eviction needs a cordon, and waits until the replicas have moved.
                 enum:
                 - Enabled
                 - Disabled
@@ -3462,7 +3462,7 @@ spec:
                           type: object
                       type: object
                     replicas:
-                      description: 'The number of nodes. Default: a part of the cluster''s replicas. When it is lowered, nodes are drained and then removed: first those that are lost, then those that share a machine, then those in the zone with the most nodes, and among equals the highest number. Raising it again cancels the removal of nodes that are still there.'
+                      description: 'The number of nodes. Default: a part of the cluster''s replicas. When it is lowered, nodes are drained and then removed: first those that have to be replaced anyway or are being drained, then those that share a machine, then those in the zone with the most nodes, and among equals the highest ordinal. Raising it again cancels the removal of nodes that are still there.'
                       format: int32
                       maximum: 100.0
                       minimum: 0.0
@@ -3699,7 +3699,7 @@ spec:
                           type: string
                         size:
                           default: 10Gi
-                          description: The size of each volume. Smaller volumes grow if the storage class allows volume expansion. If the size is lowered and holds the data, the nodes are replaced by ones with smaller volumes.
+                          description: The size of each volume. Smaller volumes grow if the storage class allows volume expansion. If it is lowered, and the data of each node takes at most 70% of it, the nodes are replaced by ones with smaller volumes.
                           maxLength: 17
                           pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
                           type: string
@@ -3812,17 +3812,17 @@ spec:
                 default:
                   delay: 10m
                   mode: Enabled
-                description: How the replicas of a lost node are rebuilt on other nodes.
+                description: When nodes are replaced.
                 properties:
                   delay:
                     default: 10m
-                    description: How long a node must be gone before its replicas are rebuilt.
+                    description: How long a node may not serve before it is replaced. Its machine may have a taint, or lack a selected label, for as long.
                     maxLength: 24
                     pattern: ^([0-9]{1,9}(ms|s|m|h|d))+$
                     type: string
                   mode:
                     default: Enabled
-                    description: 'Enabled replaces a node if it is lost, if its disk is failing, or if its volume is local to a cordoned machine: a node is added, the replicas move, and the old node is removed. Disabled does not.'
+                    description: 'Enabled replaces a node that does not serve, or cannot stay on its machine or volume, also after a change of the spec: a node is added, the replicas move, and the old node is removed. Disabled does not.'
                     enum:
                     - Enabled
                     - Disabled
@@ -3991,7 +3991,7 @@ spec:
                     type: string
                   rollout:
                     default: Auto
-                    description: Auto restarts nodes that need it. Paused restarts no nodes, even in the middle of an update.
+                    description: Auto restarts nodes that need it. Paused restarts and replaces no nodes for a change, even in the middle of an update.
                     enum:
                     - Auto
                     - Paused

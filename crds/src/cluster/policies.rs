@@ -27,7 +27,8 @@ pub enum ImagePullPolicy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpdatePolicy {
-    /// Auto restarts nodes that need it. Paused restarts no nodes, even in the middle of an update.
+    /// Auto restarts nodes that need it. Paused restarts and replaces no nodes for a change, even
+    /// in the middle of an update.
     #[serde(default)]
     pub rollout: Rollout,
     /// When nodes may be restarted for changes of the spec, or on request. Default: at any time. Nodes
@@ -74,7 +75,7 @@ pub enum Rollout {
     /// Nodes that need a restart are restarted.
     #[default]
     Auto,
-    /// No nodes are restarted.
+    /// No nodes are restarted or replaced for a change.
     Paused,
 }
 
@@ -212,11 +213,12 @@ pub enum RebalanceMode {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Repair {
-    /// Enabled replaces a node if it is lost, if its disk is failing, or if its volume is local to a
-    /// cordoned machine: a node is added, the replicas move, and the old node is removed. Disabled does not.
+    /// Enabled replaces a node that does not serve, or cannot stay on its machine or volume, also after a
+    /// change of the spec: a node is added, the replicas move, and the old node is removed. Disabled does not.
     #[serde(default = "Switch::on")]
     pub mode: Switch,
-    /// How long a node must be gone before its replicas are rebuilt.
+    /// How long a node may not serve before it is replaced. Its machine may have a taint, or lack a
+    /// selected label, for as long.
     #[serde(default = "repair_delay")]
     pub delay: TimeSpan,
 }

@@ -21,9 +21,9 @@ pub struct Pool {
     #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"), length(min = 1, max = 20))]
     pub name: String,
     /// The number of nodes. Default: a part of the cluster's replicas. When it is lowered, nodes are
-    /// drained and then removed: first those that are lost, then those that share a machine, then
-    /// those in the zone with the most nodes, and among equals the highest number. Raising it again
-    /// cancels the removal of nodes that are still there.
+    /// drained and then removed: first those that have to be replaced anyway or are being drained,
+    /// then those that share a machine, then those in the zone with the most nodes, and among equals
+    /// the highest ordinal. Raising it again cancels the removal of nodes that are still there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub replicas: Option<i32>,
@@ -118,7 +118,8 @@ impl Pool {
 ]))]
 pub struct Storage {
     /// The size of each volume. Smaller volumes grow if the storage class allows volume expansion.
-    /// If the size is lowered and holds the data, the nodes are replaced by ones with smaller volumes.
+    /// If it is lowered, and the data of each node takes at most 70% of it, the nodes are replaced by
+    /// ones with smaller volumes.
     #[serde(default = "size")]
     #[schemars(extend("x-kubernetes-validations" = [{
         "rule": "quantity(self).isGreaterThan(quantity('0'))",

@@ -231,7 +231,7 @@ pub enum OperationKind {
     Fence,
     /// The cluster is being created.
     Create,
-    /// Replicas of a lost node are being rebuilt.
+    /// Nodes are being replaced.
     Repair,
     /// The objects of removed nodes are deleted.
     CleanUp,

@@ -172,7 +172,7 @@ fn check_security_stays_set(
     if is_reset && set.value.parse() != Ok(SecurityMode::Open) {
         let mode = &set.value;
         return Err(failure::rejected(format!(
-            "security is {mode} and cannot be reset: to lower it, set it to open"
+            "security is {mode} and cannot be reset: keep it declared, or choose another mode explicitly"
         )));
     }
     Ok(())

@@ -178,7 +178,7 @@ impl Backups {
             )),
             None if !has_certificates => Err(failure::rejected(
                 "the saved cluster required security, but these nodes have no certificates: restart them with \
-                 certificates, or allow anonymous access with `trilith config set security open`",
+                 certificates",
             )),
             Some(SecurityMode::Open | SecurityMode::Offered) => Ok(Some(
                 "the saved cluster required security, but this one allows anonymous access".to_owned(),

@@ -92,7 +92,7 @@ async fn a_restore_lowers_the_security_mode_only_on_request() -> anyhow::Result<
 
     let open = Cluster::start_nodes(node(Vec::new())).await?;
     let restore = format!("cluster init --restore {url}");
-    run(&open, &restore).await?.failed_with(1, "`trilith config set security open`")?;
+    run(&open, &restore).await?.failed_with(1, "restart them with certificates")?;
     let restored = run_all(&open, &["config set security open", &restore]).await?;
     ensure!(restored.contains("allows anonymous access"), "{restored}");
     open.finish()

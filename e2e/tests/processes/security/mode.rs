@@ -28,7 +28,7 @@ async fn no_join_restart_or_reset_lowers_the_security_mode() -> anyhow::Result<(
         cluster.log_of(first)?.contains(r#"call="Register""#),
         "the audit log lacks the new node"
     );
-    cluster.trilith_as_owner(&["config", "unset", "security"]).await?.failed_with(1, "set it to open")?;
+    cluster.trilith_as_owner(&["config", "unset", "security"]).await?.failed_with(1, "cannot be reset")?;
 
     // The second node starts alone, so it cannot ask for the mode.
     cluster.kill9_all()?;
