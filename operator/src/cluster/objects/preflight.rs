@@ -23,6 +23,10 @@ use crate::cluster::validate::{ValidCluster, ValidPool};
 
 /// A condition that nothing sets. So the pod is never ready, whichever Service selects it.
 const NEVER_READY: &str = "kv.trilith.dev/never-ready";
+/// The label and the annotation that keep Istio and Linkerd from adding a sidecar. It would need room of its own,
+/// and keep the pod running.
+const ISTIO_INJECTION: (&str, &str) = ("sidecar.istio.io/inject", "false");
+const LINKERD_INJECTION: (&str, &str) = ("linkerd.io/inject", "disabled");
 
 /// What is known about the node that a preflight pod is for.
 pub struct Surroundings<'a> {
@@ -49,7 +53,9 @@ pub fn preflight(
     restrict(&mut template, &cluster.name, &placement);
     admit_replacements(&mut template, &present);
     let mut metadata = template.metadata.unwrap_or_default();
-    metadata.labels.get_or_insert_default().insert(COMPONENT.to_owned(), PREFLIGHT.to_owned());
+    let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    metadata.labels.get_or_insert_default().extend([(COMPONENT, PREFLIGHT), ISTIO_INJECTION].map(owned));
+    metadata.annotations.get_or_insert_default().extend([owned(LINKERD_INJECTION)]);
     let mut spec = template.spec.unwrap_or_default();
     count_as_storage_pod(&mut spec);
     let resources = resources(&spec, Some(node.present).filter(|_| place == PreflightPlace::SameMachine));
@@ -105,6 +111,7 @@ fn resources(next: &PodSpec, present: Option<&PodSpec>) -> ResourceRequirements 
     resources
 }
 
+/// The probes stay, because policies demand them. The container exits before they can fail.
 fn only_print_version(spec: &mut PodSpec, resources: ResourceRequirements) {
     let volumes = spec.volumes.get_or_insert_default();
     volumes.retain(|volume| {
@@ -118,9 +125,6 @@ fn only_print_version(spec: &mut PodSpec, resources: ResourceRequirements) {
             args: Some(vec!["--version".to_owned()]),
             resources: Some(resources.clone()),
             ports: None,
-            startup_probe: None,
-            liveness_probe: None,
-            readiness_probe: None,
             ..node.clone()
         };
     }

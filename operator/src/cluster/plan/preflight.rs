@@ -9,8 +9,11 @@
 //! ```
 //!
 //! If a preflight pod fails in another way, the update waits and names the cause. It goes on once the pod passes.
-//! If the API server rejects the preflight pod, the node restarts without one, unless it would have to find another
-//! machine and none is known. A rollback is then the safety net, as it is for a node that fails only with its data.
+//!
+//! A `LimitRange` or a policy may reject the small requests of the first pod. The second one, with all requests,
+//! takes its place then. If that is rejected too or finds no room beside the present pod, the node restarts without
+//! a result, as long as a machine suits it. A rollback is then the safety net, as it is for a node that fails only
+//! with its data.
 
 use crds::conditions::Reason;
 
@@ -35,36 +38,41 @@ pub(super) fn check(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> O
     if !pod.ready || !is_due(intent, observed, pod) || has_passed {
         return None;
     }
-    let create = |place| match observed.rejected_preflights.get(&place) {
-        None => {
-            let pod = names::preflight(&intent.name, seat, place);
-            Some(Decision::Act(vec![Step::CreatePreflight { seat: seat.clone(), pod, place }]))
-        }
-        Some(why) if place == AnyMachine && !has_other_machine(observed, pod) => {
-            let message = format!(
-                "{} is not restarted, because it cannot stay on its machine, and the pod that would find another \
-                 one is rejected: {why}",
-                pod.name
-            );
-            Some(Decision::CannotAct(Problem { reason: Reason::ObjectRejected, message }))
-        }
-        Some(_) => None,
-    };
+    let rejection = |place| observed.rejected_preflights.get(&place);
     let [same, any] = [SameMachine, AnyMachine].map(|place| find(intent, observed, seat, place));
     let can_move = observed.machine_of_disk(seat).is_none();
-    match any.or(same) {
-        None if can_move && is_machine_closed(observed, seat) => create(AnyMachine),
-        None => create(SameMachine),
-        Some(last) if any.is_none() && can_move && is_refused(observed, last) => create(AnyMachine),
-        Some(last) => Some(await_result(intent, observed, pod, last)),
+    let may_stay = may_stay(intent, observed, seat);
+    let place = match any.or(same) {
+        None if can_move && is_machine_closed(observed, seat) => AnyMachine,
+        None if rejection(SameMachine).is_some() => AnyMachine,
+        None => SameMachine,
+        Some(last) if any.is_none() && can_move && is_refused(observed, last) => AnyMachine,
+        Some(last) if may_stay && is_refused(observed, last) => SameMachine,
+        Some(last) => return Some(await_result(intent, observed, pod, last)),
+    };
+    let Some(why) = rejection(place) else {
+        let pod = names::preflight(&intent.name, seat, place);
+        return Some(Decision::Act(vec![Step::CreatePreflight { seat: seat.clone(), pod, place }]));
+    };
+    if may_stay || has_other_machine(observed, pod) {
+        return None;
     }
+    let message = format!(
+        "{} is not restarted, because it cannot stay on its machine, and the pod that would find another one is \
+         rejected: {why}",
+        pod.name
+    );
+    Some(Decision::CannotAct(Problem { reason: Reason::ObjectRejected, message }))
 }
 
 /// Whether the scheduler has found no machine that can mount the volume of a node, but another volume may help.
 pub(super) fn finds_no_machine(intent: &Intent, observed: &ObservedCluster, seat: &Seat) -> bool {
     let refused = |place| find(intent, observed, seat, place).filter(|pod| is_refused(observed, pod));
+    if may_stay(intent, observed, seat) {
+        return false;
+    }
     if observed.machine_of_disk(seat).is_some() {
-        return refused(SameMachine).is_some();
+        return refused(SameMachine).or(refused(AnyMachine)).is_some();
     }
     let reachable = observed.claim(seat).and_then(|claim| claim.machines.as_ref());
     let Some((preflight, reachable)) = refused(AnyMachine).zip(reachable) else { return false };
@@ -96,6 +104,12 @@ pub(super) fn clean_up(intent: &Intent, observed: &ObservedCluster) -> Vec<Step>
     outdated
         .map(|Preflight { pod, .. }| Step::DeletePreflight { pod: pod.name.clone(), uid: pod.uid.clone() })
         .collect()
+}
+
+/// Whether the machine of a node suits the spec, and no preflight pod asks the scheduler about it.
+fn may_stay(intent: &Intent, observed: &ObservedCluster, seat: &Seat) -> bool {
+    find(intent, observed, seat, SameMachine).is_none()
+        && observed.machine_of(seat).is_none_or(|machine| machine.suits.contains(&seat.pool))
 }
 
 /// Whether another machine suits the spec and can mount the volume of a pod. It may still be full.

@@ -89,6 +89,29 @@ fn a_full_quota_does_not_let_a_pod_stop_that_no_machine_suits() {
 }
 
 #[test]
+fn a_minimum_for_requests_does_not_let_a_missing_image_stop_a_pod() {
+    let mut world = updated_to("two", Volumes::Local, 3);
+    world.has_min_requests = true;
+    world.broken.push("two".to_owned());
+    assert!(!world.run_for_an_hour().contains("- restart"));
+    assert!(world.plan().to_string().contains("! PodFailing"), "{}", world.plan());
+}
+
+#[test]
+fn without_room_for_a_second_pod_with_all_requests_a_node_moves_only_if_its_machine_is_too_small() {
+    let mut world = updated_to("two", Volumes::Local, 5);
+    world.has_min_requests = true;
+    world.full.insert("m2".to_owned());
+    world.execute_plan(&world.plan(), |_| false);
+    world.settle();
+    world.wait(60);
+    assert!(world.plan().to_string().contains("- restart kv-a-1-0"), "{}", world.plan());
+    world.observed.machines.get_mut("m2").unwrap().suits.clear();
+    let plan = world.plan().to_string();
+    assert!(plan.contains("create StatefulSet kv-a-3") && !plan.contains("- restart"), "{plan}");
+}
+
+#[test]
 fn a_restart_on_request_has_a_preflight_too() {
     let mut world = updated_to("one", Volumes::Local, 3);
     world.intent.restarted_at = Some("now".to_owned());

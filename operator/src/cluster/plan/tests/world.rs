@@ -127,6 +127,8 @@ pub struct World {
     pub retired_classes: BTreeSet<String>,
     /// Whether the API server admits preflight pods. Without them, the transcripts of updates are shorter.
     pub admits_preflights: bool,
+    /// Whether a `LimitRange` rejects the small requests of a preflight pod beside the present one.
+    pub has_min_requests: bool,
     /// Machines whose local disk is broken, although Kubernetes considers them ready.
     pub broken_disks: BTreeMap<String, BrokenDisk>,
     /// Machines whose pods `kubectl drain` evicts as soon as the budget allows it.
@@ -179,6 +181,7 @@ impl World {
             one_per_zone: false,
             retired_classes: BTreeSet::new(),
             admits_preflights: false,
+            has_min_requests: false,
             broken_disks: BTreeMap::new(),
             draining: BTreeSet::new(),
             volume_zones: BTreeMap::new(),
@@ -228,6 +231,8 @@ impl World {
             let places = [PreflightPlace::SameMachine, PreflightPlace::AnyMachine];
             observed.rejected_preflights =
                 places.map(|place| (place, "exceeded quota, requested: 4".to_owned())).into();
+        } else if self.has_min_requests {
+            observed.rejected_preflights.insert(PreflightPlace::SameMachine, "minimum cpu usage".to_owned());
         }
         // Without a majority, the remaining nodes fail their probes.
         for pod in observed.pods.iter_mut().filter(|_| self.offline.is_some()) {
