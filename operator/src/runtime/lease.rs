@@ -13,16 +13,17 @@ use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, Client};
 use tokio::time::{Instant, sleep};
 
-/// How long a Lease is valid after a renewal.
-const LEASE_DURATION: Duration = Duration::from_secs(15);
+/// How long a Lease is valid after a renewal. With the usual 15 s, a busy API server makes the leader exit again
+/// and again, and the kubelet then delays its restart by minutes.
+const LEASE_DURATION: Duration = Duration::from_secs(45);
 /// How often the leader renews the Lease, and other replicas read it.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The leader exits if it could not renew the Lease for this long. This is shorter than the
 /// duration of the Lease.
-const RENEW_DEADLINE: Duration = Duration::from_secs(12);
+const RENEW_DEADLINE: Duration = Duration::from_secs(35);
 
 /// A participant of the leader election.
 #[derive(Clone)]
