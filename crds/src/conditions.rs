@@ -139,7 +139,7 @@ names! {
         Blocked,
         /// The data plane rejected the spec.
         Rejected,
-        /// No node of the cluster responds.
+        /// No node of the cluster responds, or a request has failed and is retried.
         Unreachable,
         /// The cluster has fewer volumes than a quorum needs.
         VolumesMissing,
@@ -178,6 +178,8 @@ names! {
         ClusterNotFound,
         /// The cluster exists but is not ready.
         ClusterNotReady,
+        /// The Secret with the password of a user does not exist yet.
+        SecretMissing,
         /// The other namespace has no Secret that accepts a copy of the user's Secret.
         CopyNotAccepted,
         /// Everyone who reaches a node can read and change all data.

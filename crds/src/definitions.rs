@@ -60,8 +60,9 @@ pub fn kvusers() -> CustomResourceDefinition {
                 "the name of a user has at most 128 characters",
             ),
             rule(
-                "!has(oldSelf.spec.secret) || !has(oldSelf.spec.secret.copyTo) || (has(self.spec.secret) && \
-                 has(self.spec.secret.copyTo) && self.spec.secret.copyTo == oldSelf.spec.secret.copyTo)",
+                "!has(oldSelf.status) || !has(oldSelf.status.copiedTo) || !has(oldSelf.spec.secret) || \
+                 !has(oldSelf.spec.secret.copyTo) || (has(self.spec.secret) && has(self.spec.secret.copyTo) && \
+                 self.spec.secret.copyTo == oldSelf.spec.secret.copyTo)",
                 "secret.copyTo cannot change, because that namespace would still know the password: delete the KVUser to end its access",
             ),
         ]);

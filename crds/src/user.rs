@@ -175,6 +175,9 @@ pub struct KVUserStatus {
     /// deleted, a generated password is rotated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binding: Option<LocalObjectReference>,
+    /// The namespace that has received a copy of the Secret. From then on, secret.copyTo cannot change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copied_to: Option<String>,
     /// When the previous password stops working, also on open connections. Absent: only the current one
     /// is valid.
     #[serde(skip_serializing_if = "Option::is_none")]

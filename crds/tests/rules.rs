@@ -62,8 +62,11 @@ fn a_namespace_that_has_the_secret_of_a_user_cannot_be_removed() {
     for before in [None, Some(&plain), Some(&labelled), Some(&team)] {
         assert_eq!(errors(&team, before), "");
     }
+    let mut received = team.clone();
+    received["status"] = json!({ "copiedTo": "team" });
     for after in [&plain, &labelled, &other] {
-        assert!(errors(after, Some(&team)).contains("delete the KVUser"), "{after}");
+        assert_eq!(errors(after, Some(&team)), "", "no copy was made");
+        assert!(errors(after, Some(&received)).contains("delete the KVUser"), "{after}");
     }
 }
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crds::annotations::{FINALIZER, PAUSED};
-use crds::conditions::{Progress, Reason};
+use crds::conditions::{ConditionType, Finding, Progress, Reason, find_condition};
 use futures::StreamExt as _;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::controller::{self, Action, Config, Controller};
@@ -138,6 +139,7 @@ pub fn progress(reason: Reason, message: String) -> Progress {
         Reason::ClusterNotFound
         | Reason::ClusterNotReady
         | Reason::Unreachable
+        | Reason::SecretMissing
         | Reason::CopyNotAccepted
         | Reason::Creating
         | Reason::Altering
@@ -145,6 +147,28 @@ pub fn progress(reason: Reason, message: String) -> Progress {
         | Reason::BackingUp
         | Reason::Deleting => Progress::Reconciling(reason, message),
         _ => Progress::Stalled(reason, message),
+    }
+}
+
+/// The conditions `Ready`, `Reconciling` and `Stalled` of a table or a user. If its spec was applied, it stays ready
+/// while its cluster hibernates, as the cluster does. Otherwise Helm would roll the hibernation back.
+pub fn conditions(
+    progress: &Progress,
+    health: Finding,
+    before: &[Condition],
+    generation: i64,
+) -> [Finding; 3] {
+    let had = |type_, reason: Reason| {
+        find_condition(before, type_)
+            .is_some_and(|old| old.reason == reason.as_str() && old.observed_generation == Some(generation))
+    };
+    let was_applied =
+        had(ConditionType::Reconciling, Reason::Idle) && had(ConditionType::Stalled, Reason::AsDeclared);
+    match progress {
+        Progress::Suspended(Reason::Hibernated, message) if was_applied => {
+            Progress::Done.conditions(Finding::ready(true, Reason::Hibernated, message))
+        }
+        _ => progress.conditions(health),
     }
 }
 

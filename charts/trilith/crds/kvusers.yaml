@@ -198,6 +198,9 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              copiedTo:
+                description: The namespace that has received a copy of the Secret. From then on, secret.copyTo cannot change.
+                type: string
               observedGeneration:
                 description: The generation of the spec that this status describes.
                 format: int64
@@ -217,7 +220,7 @@ spec:
         - message: the name of a user has at most 128 characters
           rule: size(self.metadata.name) <= 128
         - message: 'secret.copyTo cannot change, because that namespace would still know the password: delete the KVUser to end its access'
-          rule: '!has(oldSelf.spec.secret) || !has(oldSelf.spec.secret.copyTo) || (has(self.spec.secret) && has(self.spec.secret.copyTo) && self.spec.secret.copyTo == oldSelf.spec.secret.copyTo)'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.copiedTo) || !has(oldSelf.spec.secret) || !has(oldSelf.spec.secret.copyTo) || (has(self.spec.secret) && has(self.spec.secret.copyTo) && self.spec.secret.copyTo == oldSelf.spec.secret.copyTo)'
     served: true
     storage: true
     subresources:

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use crds::conditions::Reason;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, Pod, Volume};
 use kube::api::PostParams;
@@ -42,8 +43,9 @@ pub async fn plan_with_dry_runs(
 ) -> Plan {
     read_create_errors(context, cluster, found).await;
     let mut asked = BTreeSet::new();
+    let mut failed_requests = 0;
     loop {
-        let plan = plan(intent, &found.observed);
+        let mut plan = plan(intent, &found.observed);
         if let Some((place, why)) = rejected_preflight(context, cluster, found, &plan).await {
             tracing::info!(cluster = cluster.name, why, "a preflight pod is rejected");
             found.observed.rejected_preflights.insert(place, why);
@@ -52,12 +54,18 @@ pub async fn plan_with_dry_runs(
         let known = found.observed.rejections.len();
         for new in new_pods(intent, &found.observed, &plan) {
             if asked.insert(new.clone())
-                && let Some(why) = rejection(context, cluster, intent, found, &new).await
+                && let Some(error) = rejection(context, cluster, intent, found, &new).await
             {
-                found.observed.rejections.insert(new, why);
+                failed_requests += usize::from(!objects::is_rejection(&error));
+                found.observed.rejections.insert(new, objects::api_error_message(&error));
             }
         }
         if found.observed.rejections.len() == known {
+            // A webhook that restarts stops the same steps as a rejection, but needs no person.
+            let is_transient = failed_requests == known && known > 0;
+            let rejected =
+                plan.problems.iter_mut().filter(|problem| problem.reason == Reason::ObjectRejected);
+            rejected.filter(|_| is_transient).for_each(|problem| problem.reason = Reason::Unreachable);
             return plan;
         }
     }
@@ -75,12 +83,8 @@ async fn rejected_preflight(
         _ => None,
     })?;
     let pod = preflight_pod(context, cluster, found, seat, place)?;
-    let api: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
-    let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
-    match api.create(&params, &pod).await.err()? {
-        kube::Error::Api(status) if status.code == 409 => None,
-        error => objects::is_rejection(&error).then(|| (place, objects::api_error_message(&error))),
-    }
+    let error = dry_run(context, cluster, &pod).await.err().filter(objects::is_rejection)?;
+    Some((place, objects::api_error_message(&error)))
 }
 
 /// The preflight pod for a node. None: its pod or its pool no longer exists.
@@ -144,7 +148,7 @@ async fn rejection(
     intent: &Intent,
     found: &ClusterState,
     new: &NewPod,
-) -> Option<String> {
+) -> Option<kube::Error> {
     let seat = &new.seat;
     let present = found.sets.get(seat).map(AsRef::as_ref);
     let Some((pool, declared)) = cluster.pool(&seat.pool).zip(intent.pool(&seat.pool)) else {
@@ -187,27 +191,28 @@ async fn pod_rejection(
     cluster: &ValidCluster,
     set: &StatefulSet,
     seat: &Seat,
-) -> Option<String> {
+) -> Option<kube::Error> {
     let pod = pod_of_set(cluster, set, seat);
-    let message = dry_run(context, cluster, &pod).await.err()?;
+    let error = dry_run(context, cluster, &pod).await.err()?;
+    let message = objects::api_error_message(&error);
     let replaced = context.caches.pods.get(&ObjectRef::new(&pod.name_any()).within(&cluster.namespace));
     let fits = replaced.is_some_and(|replaced| quota::fits_without(&message, &replaced));
-    (!fits).then_some(message)
+    (!fits).then_some(error)
 }
 
-/// Tries to create an object. Returns the UID that it would get, or the message of the API server.
+/// Tries to create an object. Returns the UID that it would get.
 async fn dry_run<K: ManagedObject>(
     context: &Context,
     cluster: &ValidCluster,
     object: &K,
-) -> Result<Option<String>, String> {
+) -> kube::Result<Option<String>> {
     let api: Api<K> = Api::namespaced(context.client.clone(), &cluster.namespace);
     let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
     match api.create(&params, object).await {
         Ok(created) => Ok(created.uid()),
         // The API server notices that the name is taken only after admission.
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(None),
-        Err(error) => Err(objects::api_error_message(&error)),
+        Err(error) => Err(error),
     }
 }
 

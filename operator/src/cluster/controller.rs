@@ -169,20 +169,8 @@ async fn execute(
             refused.get_or_insert(why);
         }
     };
-    let failure = |error: &kube::Error| match objects::is_rejection(error) {
-        true => Reason::ObjectRejected,
-        false => Reason::Unreachable,
-    };
-    let object = |error: ObjectError| {
-        let reason = match &error {
-            ObjectError::NameConflict { .. } => Reason::ObjectConflict,
-            ObjectError::Rejected { source, .. } => failure(source),
-            ObjectError::Stale { .. } => Reason::Altering,
-            ObjectError::NotSerializable { .. } => Reason::ObjectRejected,
-        };
-        (reason, error.to_string())
-    };
-    let api_server = |error: kube::Error| (failure(&error), objects::api_error_message(&error));
+    let object = |error: ObjectError| (error.reason(), error.to_string());
+    let api_server = |error: kube::Error| (objects::reason_of(&error), objects::api_error_message(&error));
     note(notes(resource, cluster, intent, found).store(context, cluster).await.map_err(object));
     note(owned_objects::apply(context, cluster, &found.observed, plan).await.map_err(object));
     let executor = Executor::new(context, resource, Some(cluster), found, plan);

@@ -433,6 +433,7 @@ fn hibernate(plan: &mut Plan, intent: &Intent, observed: &ObservedCluster) {
         to: 0,
     });
     plan.steps.extend(steps);
+    plan.problems.extend(create::lost_while_hibernating(observed));
     let left = observed.pods.len();
     if left > 0 || !plan.steps.is_empty() {
         plan.set_operation(

@@ -229,10 +229,9 @@ mod tests {
             message: "OOMKilled".to_owned(),
         };
         let failed = rebuild(&cluster, Template::Declared, &new, &TemplateNote::Failed(change.clone()));
-        for (tried, left) in [("two", None), ("three", Some(change))] {
-            let set = rebuild(&cluster, Template::Declared, &failed, &TemplateNote::Tried(tried.to_owned()));
-            assert_eq!(StoredUpdate::of(&set).record.failed, left, "{tried}");
-        }
+        assert_eq!(StoredUpdate::of(&failed).record.failed, Some(change));
+        let tried = rebuild(&cluster, Template::Declared, &failed, &TemplateNote::Tried);
+        assert_eq!(StoredUpdate::of(&tried).record.failed, None);
     }
 
     /// Otherwise a rollback would restart pods again, or start fenced ones.

@@ -60,8 +60,8 @@ pub enum TemplateNote {
     /// The last good template is no target for a rollback any more.
     NotGood,
     Failed(FailedChange),
-    /// The inputs with this hash are tried, possibly again after a failure.
-    Tried(String),
+    /// The declared template is tried, so an earlier failure no longer counts.
+    Tried,
     /// The processes of these nodes do not run any more.
     Fenced(BTreeSet<String>),
     /// The creation of pods is retried at this time.
@@ -75,7 +75,7 @@ impl UpdateRecord {
             TemplateNote::Good(good) => self.good = Some(good.clone()),
             TemplateNote::NotGood => self.good = None,
             TemplateNote::Failed(failed) => self.failed = Some(failed.clone()),
-            TemplateNote::Tried(inputs) => drop(self.failed.take_if(|failed| failed.inputs == *inputs)),
+            TemplateNote::Tried => self.failed = None,
             TemplateNote::Retried(at) => self.retried_at = Some(*at),
         }
     }

@@ -7,6 +7,7 @@
 use std::fmt::Debug;
 
 use crds::annotations::FINALIZER;
+use crds::conditions::Reason;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -47,6 +48,18 @@ pub enum ObjectError {
         #[source]
         source: serde_json::Error,
     },
+}
+
+impl ObjectError {
+    /// The reason for a condition.
+    pub fn reason(&self) -> Reason {
+        match self {
+            Self::NameConflict { .. } => Reason::ObjectConflict,
+            Self::Rejected { source, .. } => reason_of(source),
+            Self::Stale { .. } => Reason::Altering,
+            Self::NotSerializable { .. } => Reason::ObjectRejected,
+        }
+    }
 }
 
 /// Updates the status of a resource, if it has changed.
@@ -122,6 +135,11 @@ pub fn api_error_message(error: &kube::Error) -> String {
 /// Whether the API server has rejected a request. Otherwise it has failed, and may succeed the next time.
 pub fn is_rejection(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code < 500 && !matches!(status.code, 408 | 429))
+}
+
+/// The reason for a condition about an error of the API server.
+pub fn reason_of(error: &kube::Error) -> Reason {
+    if is_rejection(error) { Reason::ObjectRejected } else { Reason::Unreachable }
 }
 
 /// An object that the operator can apply: a typed, namespaced kind.

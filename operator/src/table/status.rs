@@ -52,7 +52,7 @@ pub fn status(
     // Unchanged metrics do not update the time, since that would be another write.
     let fresh = old && known && present.is_some() && metrics != before_metrics;
     let (bytes_shown, keys, key_count, operations) = if fresh { metrics } else { before_metrics };
-    let findings = findings(observed, plan, outcome, &unhealthy);
+    let findings = findings(before, generation, (observed, plan, outcome), &unhealthy);
     let is_taken = matches!(plan.problem, Some((Reason::NameTaken, _)));
     let own = present.filter(|_| !is_taken && observed.restore.is_none());
     KVTableStatus {
@@ -124,9 +124,9 @@ fn finding(type_: ConditionType, holds: ConditionStatus, reason: Reason, message
 }
 
 fn findings(
-    observed: &ObservedTable,
-    plan: &Plan,
-    outcome: &Outcome,
+    before: &KVTableStatus,
+    generation: i64,
+    (observed, plan, outcome): (&ObservedTable, &Plan, &Outcome),
     unhealthy: &[&PartitionStatus],
 ) -> Vec<Finding> {
     use ConditionType::Degraded;
@@ -193,7 +193,10 @@ fn findings(
             finding(Degraded, ConditionStatus::Unknown, Reason::ClusterNotFound, "there is no cluster")
         }
     };
-    progress.conditions(health).into_iter().chain([degraded]).collect()
+    reconciler::conditions(&progress, health, &before.conditions, generation)
+        .into_iter()
+        .chain([degraded])
+        .collect()
 }
 
 fn exceeded_quota(observed: &ObservedTable) -> Option<(Reason, String)> {

@@ -151,10 +151,13 @@ async fn put_user(
     // The previous password expires in any case, so no other error may keep the next one from the copy.
     let issuer_result = put_token_issuer(user, pass, &member).await;
     let stored = stored?;
-    let copy_result = copy::update(&context.client, user, &stored.data).await.map_err(|error| match error {
+    let copy_result = copy::update(&context.client, user, &stored.data).await.map_err(|error| match &error {
         copy::Error::NotAccepted { .. } => obstacle(Reason::CopyNotAccepted, error.to_string()),
-        copy::Error::Rejected(_) => obstacle(Reason::ObjectRejected, error.to_string()),
+        copy::Error::Rejected(source) => obstacle(objects::reason_of(source), error.to_string()),
     });
+    if copy_result.is_ok() && user.spec.secret.copy_to.is_some() {
+        status.copied_to.clone_from(&user.spec.secret.copy_to);
+    }
     stored.password_error.map_or(user_result.and(issuer_result).and(copy_result), Err)
 }
 
@@ -202,14 +205,11 @@ async fn put_secret(
     if authorities.is_none() {
         return Err(obstacle(Reason::ClusterNotReady, "the cluster has no certificates yet"));
     }
-    let rejected = |error: objects::ObjectError| match error {
-        objects::ObjectError::NameConflict { .. } => obstacle(Reason::ObjectConflict, error.to_string()),
-        error => obstacle(Reason::ObjectRejected, error.to_string()),
-    };
+    let rejected = |error: objects::ObjectError| obstacle(error.reason(), error.to_string());
     let named = secret(user, cluster, None, None);
     let present = objects::get_ours(&context.client, &named).await.map_err(rejected)?;
     let password = Password::of(&context.client, user, present.as_ref()).await;
-    let password = password.map_err(|error| obstacle(Reason::Invalid, error.to_string()));
+    let password = password.map_err(|error| obstacle(error.reason, error.to_string()));
     let text = match (&password, &present) {
         (Ok(password), _) => password.as_ref().map(|password| password.text.clone()),
         // Clients still need new CAs.
@@ -316,8 +316,8 @@ fn status(before: KVUserStatus, user: &KVUser, result: Result<(), Obstacle>, now
         |Obstacle { reason, message }| reconciler::progress(reason, message),
         |()| Progress::Done,
     );
-    let conditions =
-        progress.conditions(Finding::ready(true, Reason::AsDeclared, "the cluster accepts the user"));
+    let health = Finding::ready(true, Reason::AsDeclared, "the cluster accepts the user");
+    let conditions = reconciler::conditions(&progress, health, &before.conditions, generation);
     KVUserStatus {
         observed_generation: Some(generation),
         conditions: merge_conditions(&before.conditions, &conditions, generation, now),

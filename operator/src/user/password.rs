@@ -2,6 +2,7 @@
 
 use argon2::{Argon2, PasswordHasher as _};
 use crds::KVUser;
+use crds::conditions::Reason;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
 use proto::v1::Credential;
@@ -12,7 +13,7 @@ use trilith_client::secret::{generate, is_generated, token_credential};
 
 use super::rotation;
 use super::secret::password;
-use crate::runtime::objects::api_error_message;
+use crate::runtime::objects::{api_error_message, reason_of};
 
 /// A hash needs 19 MiB of memory, so one is computed at a time.
 static HASHING: Mutex<()> = Mutex::const_new(());
@@ -29,6 +30,7 @@ pub struct Password {
 pub struct Error {
     secret: String,
     why: String,
+    pub reason: Reason,
 }
 
 impl Password {
@@ -42,10 +44,7 @@ impl Password {
                 .is_default()
                 .then(|| kept.unwrap_or_else(|| Self::generated(generate()))));
         };
-        Self::declared(client, user, secret)
-            .await
-            .map(Some)
-            .map_err(|why| Error { secret: secret.clone(), why })
+        Self::declared(client, user, secret).await.map(Some)
     }
 
     /// The generated password in a Secret. Any other one is replaced: the cluster stores a fast hash, and does
@@ -58,15 +57,21 @@ impl Password {
         Self { credential: token_credential(&text), text }
     }
 
-    async fn declared(client: &Client, user: &KVUser, secret: &str) -> Result<Self, String> {
+    async fn declared(client: &Client, user: &KVUser, name: &str) -> Result<Self, Error> {
+        let error = |reason, why| Error { secret: name.to_owned(), why, reason };
+        let invalid = |why| error(Reason::Invalid, why);
         let api: Api<Secret> = Api::namespaced(client.clone(), &user.namespace().unwrap_or_default());
-        let secret = api.get(secret).await.map_err(|error| api_error_message(&error))?;
-        let text = password(&secret).ok_or("it has no text in the key `password`")?;
+        let secret =
+            api.get_opt(name).await.map_err(|cause| error(reason_of(&cause), api_error_message(&cause)))?;
+        // Another controller may be about to create it.
+        let secret = secret.ok_or_else(|| error(Reason::SecretMissing, "it does not exist".to_owned()))?;
+        let text =
+            password(&secret).ok_or_else(|| invalid("it has no text in the key `password`".to_owned()))?;
         // With a random salt, each reconcile would add another credential, and remove the previous password.
         let salt = Sha256::digest(user.uid().unwrap_or_default());
         let _hashing = HASHING.lock().await;
         let hashed = tokio::task::spawn_blocking(move || Self::hashed(text, &salt)).await;
-        hashed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        hashed.map_err(|cause| invalid(cause.to_string()))?.map_err(|cause| invalid(cause.to_string()))
     }
 
     fn hashed(text: String, salt: &[u8]) -> argon2::password_hash::Result<Self> {

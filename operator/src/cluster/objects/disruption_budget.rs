@@ -68,10 +68,11 @@ pub fn min_available(observed: &ObservedCluster) -> usize {
     nodes.saturating_sub(1)
 }
 
-/// Whether no ready pod may be evicted: a group would lose its quorum, or the plan moves replicas first.
+/// Whether no ready pod may be evicted: a group would lose its quorum, or the plan moves replicas first. An
+/// operator that is cut off holds nothing, like one that is down.
 pub fn is_held(observed: &ObservedCluster, plan: &Plan) -> bool {
     let is_fragile = observed.data.known().map_or(observed.was_created(), |view| view.not_fault_tolerant > 0);
-    is_fragile || plan.holds_evictions
+    (is_fragile || plan.holds_evictions) && !observed.is_operator_cut_off()
 }
 
 /// The changes of `status.disruptedPods` that take, renew or release the hold. Times are in seconds since 1970,
@@ -189,6 +190,20 @@ mod tests {
         let mut healthy = self::observed(0);
         healthy.pods[3].ready = true;
         assert_eq!(unhealthy_pod_eviction_policy(&healthy), "IfHealthyBudget");
+    }
+
+    #[test]
+    fn an_operator_that_cannot_reach_ready_nodes_lets_a_drain_go_on() {
+        let mut observed = ObservedCluster { data: DataPlane::Unknown, ..observed(0) };
+        observed.recorded.cluster_version = Some(1);
+        observed.recorded.members = (0..3).map(node_view).map(|node| (node.id, node.name)).collect();
+        observed.recorded.unavailable_since = Some(0);
+        let plan = Plan { holds_evictions: true, ..Plan::default() };
+        assert!(is_held(&observed, &plan), "the nodes may just elect a leader");
+        observed.now = 120;
+        assert!(!is_held(&observed, &plan));
+        observed.pods[1].ready = false;
+        assert!(is_held(&observed, &plan));
     }
 
     #[test]

@@ -4,9 +4,12 @@ use placement::NodeId;
 
 use super::{
     Claim, Identity, Machine, MissingPod, NewPod, ObservedCluster, POD_CREATION_SECONDS, Placement, Pod,
-    Seat, Volume,
+    RecordedStatus, Seat, Volume,
 };
 use crate::dataplane::NodeView;
+
+/// The pods of nodes without a majority are no longer ready after this many seconds, also on lost machines.
+const CUT_OFF_SECONDS: i64 = 120;
 
 impl ObservedCluster {
     /// Whether the machine of a pod is not ready.
@@ -183,6 +186,17 @@ impl ObservedCluster {
         self.recorded.cluster_version.is_some()
             || self.claims.iter().any(|claim| claim.node.is_some())
             || self.pods.iter().any(|pod| matches!(pod.identity, Identity::Node(_)))
+    }
+
+    /// Whether the pods of all nodes are ready, although none has responded for some time. The nodes then have a
+    /// majority, and only the operator cannot reach them.
+    pub fn is_operator_cut_off(&self) -> bool {
+        let RecordedStatus { members, unavailable_since, .. } = &self.recorded;
+        let is_ready = |name: &String| self.pods.iter().any(|pod| pod.name == *name && pod.ready);
+        self.data.known().is_none()
+            && unavailable_since.is_some_and(|since| self.now - since >= CUT_OFF_SECONDS)
+            && !members.is_empty()
+            && members.values().all(is_ready)
     }
 
     /// The cluster version, or the last known one. None: the cluster has never responded.

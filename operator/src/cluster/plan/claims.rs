@@ -60,7 +60,11 @@ pub(super) fn is_outdated(pool: &PoolIntent, observed: &ObservedCluster, claim: 
     let has_lost_attributes = pool.attributes_class.is_none()
         && claim.attributes_class.is_some()
         && claim.attributes_class == claim.declared.attributes_class;
-    has_other_class(pool, claim) || is_too_large || has_lost_attributes
+    // Nor does it allow to change a claim without a volume, which may wait for a class that does not exist.
+    let awaits_other_attributes = claim.volume == Volume::Pending
+        && claim.declared.attributes_class.is_some()
+        && claim.declared.attributes_class != pool.attributes_class;
+    has_other_class(pool, claim) || is_too_large || has_lost_attributes || awaits_other_attributes
 }
 
 fn has_other_class(pool: &PoolIntent, claim: &Claim) -> bool {
@@ -119,7 +123,7 @@ pub(super) fn update_claims(
     problems: &mut Vec<Problem>,
 ) -> Vec<Step> {
     let mut steps: Vec<Step> =
-        intent.pools.iter().flat_map(|pool| correct_storage_class(intent, observed, pool)).collect();
+        intent.pools.iter().flat_map(|pool| recreate_pending_claims(intent, observed, pool)).collect();
     for claim in observed.claims.iter().filter(|claim| !claim.deleting) {
         let pod = observed.pod(&claim.seat).filter(|pod| !pod.deleting);
         if let Some(Identity::Node(node)) = pod.map(|pod| pod.identity) {
@@ -190,13 +194,12 @@ fn modify(pool: &PoolIntent, claim: &Claim, problems: &mut Vec<Problem>) -> Opti
     None
 }
 
-/// Creates the claims of a pool again if the declared storage class was corrected before there were
-/// any volumes, and none is being restored. The class is immutable in claims and in the `StatefulSets`,
-/// which would create the old claims again, so they are deleted first.
-fn correct_storage_class(intent: &Intent, observed: &ObservedCluster, pool: &PoolIntent) -> Vec<Step> {
+/// Creates the claims of a pool again if their class or size was corrected before there were any volumes,
+/// and none is being restored. The `StatefulSets` would create the old claims again, so they are deleted first.
+fn recreate_pending_claims(intent: &Intent, observed: &ObservedCluster, pool: &PoolIntent) -> Vec<Step> {
     let claims = observed.claims.iter().filter(|claim| claim.seat.pool == pool.name && !claim.deleting);
     let claims: Vec<&Claim> = claims.collect();
-    let is_wrong = |claim: &Claim| has_other_class(pool, claim);
+    let is_wrong = |claim: &Claim| is_outdated(pool, observed, claim);
     let has_volume = claims.iter().any(|claim| claim.volume != Volume::Pending)
         || observed.deleted_claims_in_use().any(|claim| claim.seat.pool == pool.name);
     if has_volume || !claims.iter().any(|claim| is_wrong(claim)) {

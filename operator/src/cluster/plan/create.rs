@@ -8,12 +8,13 @@
 use std::collections::BTreeSet;
 
 use crds::conditions::Reason;
+use placement::NodeId;
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{Claim, Identity, NodeRecord, ObservedCluster, Pod, Seat};
 use crate::dataplane::DataPlane;
 
-use super::{Decision, Problem, Step, claim_size, declared_volume};
+use super::{Decision, MAX_LISTED_NODES, Problem, Step, claim_size, declared_volume};
 
 /// If the meta group has no leader for this many seconds while all remaining nodes run, it has lost
 /// its majority.
@@ -183,6 +184,11 @@ fn restart_nodes(intent: &Intent, observed: &ObservedCluster) -> Decision {
     if !matches!(rescued, Decision::Nothing) {
         return rescued;
     }
+    if observed.is_operator_cut_off() {
+        let message =
+            "the pods are ready, but the operator cannot reach them: `Available` has the error".to_owned();
+        return Decision::Block(Problem { reason: Reason::Unreachable, message });
+    }
     let hint = undeclared_pool_hint(intent, observed);
     let is_lost = |pod: &&Pod| {
         let is_late =
@@ -200,13 +206,11 @@ fn restart_nodes(intent: &Intent, observed: &ObservedCluster) -> Decision {
 }
 
 /// The problem if too few volumes are left for the cluster to start. Pods with new, empty volumes do
-/// not count, and neither do the claims of removed nodes. A node that gave its name to a new one, and is
-/// listed as `NAME~ID`, is not counted beside it.
+/// not count, and neither do the claims of removed nodes.
 fn find_lost_volumes(intent: &Intent, observed: &ObservedCluster) -> Option<Problem> {
-    let mut members = observed.recorded.members.clone();
-    members.retain(|_, name| !name.contains('~'));
+    let members: Vec<(NodeId, &str)> = seated_members(observed).collect();
     let lost: Vec<&str> =
-        members.iter().filter(|(id, _)| !observed.has_data_of(**id)).map(|(_, name)| name.as_str()).collect();
+        members.iter().filter(|(node, _)| !observed.has_data_of(*node)).map(|(_, name)| *name).collect();
     // If the claims are older than the `KVCluster`, only the spec suggests how many nodes there were.
     let (expected, left) = match members.len() {
         0 => {
@@ -234,6 +238,32 @@ fn find_lost_volumes(intent: &Intent, observed: &ObservedCluster) -> Option<Prob
              claims, and create it again"
         ),
     })
+}
+
+/// Names the nodes that could not start after hibernation. An autoscaler removes the machines of local volumes
+/// once they have no pods.
+pub(super) fn lost_while_hibernating(observed: &ObservedCluster) -> Option<Problem> {
+    let lacks_machine = |node: NodeId| {
+        let claim = observed.claims.iter().find(|claim| claim.node == Some(node));
+        claim.is_some_and(|claim| claim.is_local && claim.machines.as_ref().is_some_and(BTreeSet::is_empty))
+    };
+    let lost =
+        seated_members(observed).filter(|(node, _)| !observed.has_data_of(*node) || lacks_machine(*node));
+    let names: Vec<&str> = lost.map(|(_, name)| name).take(MAX_LISTED_NODES).collect();
+    (!names.is_empty()).then(|| Problem {
+        reason: Reason::VolumesMissing,
+        message: format!(
+            "the volume or its machine no longer exists for {}: set hibernate to Disabled, so that the other nodes \
+             can rebuild the replicas",
+            names.join(", ")
+        ),
+    })
+}
+
+/// The recorded nodes, without those that gave their names to new ones and are listed as `NAME~ID`.
+fn seated_members(observed: &ObservedCluster) -> impl Iterator<Item = (NodeId, &str)> {
+    let members = observed.recorded.members.iter().filter(|(_, name)| !name.contains('~'));
+    members.map(|(node, name)| (*node, name.as_str()))
 }
 
 /// A hint for claims with data of a pool that is not declared and has no `StatefulSet`: the

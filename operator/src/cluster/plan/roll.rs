@@ -135,15 +135,15 @@ pub(super) fn postponed(intent: &Intent, observed: &ObservedCluster) -> Option<P
 
 /// All pods match the spec. If a template still differs, the next new pod would not match. This
 /// happens if the last pod of a rolled back change became ready after all, or if the change was
-/// reverted in the spec.
+/// reverted in the spec. A revert also ends the record of the failure, so the change can be applied again.
 fn apply_declared_templates(intent: &Intent, observed: &ObservedCluster) -> Decision {
     let mut steps = Vec::new();
     for pool in &intent.pools {
-        let Some(template) =
-            observed.templates.get(&pool.name).filter(|template| template.inputs != pool.inputs)
-        else {
+        let Some(template) = observed.templates.get(&pool.name) else { continue };
+        let is_reverted = template.update.failed.as_ref().is_some_and(|failed| failed.inputs != pool.inputs);
+        if template.inputs == pool.inputs && !is_reverted {
             continue;
-        };
+        }
         let waits = observed.pods.iter().any(|pod| pod.seat.pool == pool.name && !pod.ready);
         if waits && template.update.failure_of(&pool.inputs).is_some() {
             return rolled_back_problem(intent, observed).map_or(Decision::Nothing, Decision::CannotAct);

@@ -327,7 +327,7 @@ impl Step {
     /// The pool in whose `StatefulSets` this step only records something, and the note.
     pub fn template_note(&self, now: i64) -> Option<(&str, TemplateNote)> {
         Some(match self {
-            Self::SwitchTemplate { pool, to } => (pool, TemplateNote::Tried(to.clone())),
+            Self::SwitchTemplate { pool, .. } => (pool, TemplateNote::Tried),
             Self::RollBackTemplate { pool, failed, .. } => (pool, TemplateNote::Failed(failed.clone())),
             Self::RecordGoodTemplate { pool, good } => (pool, TemplateNote::Good(good.clone())),
             Self::ForgetGoodTemplate { pool } => (pool, TemplateNote::NotGood),

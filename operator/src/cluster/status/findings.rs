@@ -131,7 +131,7 @@ fn available(facts: Facts<'_>) -> Finding {
 
 fn degraded(facts: Facts<'_>) -> Finding {
     let say = |holds, reason, message: String| finding(ConditionType::Degraded, holds, reason, message);
-    if facts.intent.hibernate {
+    if facts.intent.hibernate && planned(facts, &[Reason::VolumesMissing]).is_none() {
         return hibernated(ConditionType::Degraded);
     }
     if let Some((reason, message)) = cause(facts) {
@@ -366,7 +366,13 @@ fn health(facts: Facts<'_>, others: &[Finding], progress: &Progress) -> Finding 
         return say(ConditionStatus::False, Reason::Invalid, invalid.to_string());
     }
     if intent.hibernate {
-        return Finding::ready(true, Reason::Hibernated, "all pods are stopped; the claims are kept");
+        let is_local = facts.found.observed.claims.iter().any(|claim| claim.is_local);
+        let advice = if is_local { "; their volumes are local, so keep their machines too" } else { "" };
+        return Finding::ready(
+            true,
+            Reason::Hibernated,
+            format!("all pods are stopped; the claims are kept{advice}"),
+        );
     }
     let of = |type_| others.iter().find(|finding| finding.type_ == type_);
     if let Some(unavailable) =

@@ -65,6 +65,9 @@ fn obstacle_of_operation(facts: Facts<'_>) -> Option<Progress> {
         let messages: Vec<&str> = causes.map(|cause| cause.message.as_str()).collect();
         return Some(Progress::Stalled(problem.reason, messages.join("; ")));
     }
+    if let Some(problem) = planned(facts, &[Reason::Unreachable]) {
+        return Some(of_problem(problem));
+    }
     match plan.operation? {
         // An update also waits for a lost node.
         Operation::Roll => {

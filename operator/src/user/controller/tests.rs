@@ -412,7 +412,13 @@ async fn argo_cd_shows_the_health_of_a_user() {
 
     let mut changed = user.clone();
     changed.spec.authentication.password_secret = Some("missing".to_owned());
-    assert_eq!(health(&mut changed, &context).await, "Degraded");
+    assert_eq!(
+        health(&mut changed, &context).await,
+        "Progressing",
+        "another controller may create the Secret"
+    );
+    server.seed("/api/v1/namespaces/shop/secrets/missing", &serde_json::json!({ "metadata": {} }));
+    assert_eq!(health(&mut changed, &context).await, "Degraded", "it has no password");
     changed.annotations_mut().insert(crds::annotations::PAUSED.to_owned(), "true".to_owned());
     assert_eq!(health(&mut changed, &context).await, "Suspended");
 
@@ -420,6 +426,11 @@ async fn argo_cd_shows_the_health_of_a_user() {
     hibernated.spec.hibernate = crds::Switch::Enabled;
     context.caches.clusters = store(vec![hibernated]);
     assert_eq!(health(&mut user, &context).await, "Suspended");
+    let is_ready = |user: &KVUser| {
+        let conditions = &user.status.as_ref().unwrap().conditions;
+        conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    };
+    assert!(is_ready(&user), "Helm would roll the hibernation back");
     context.caches.clusters = store(Vec::new());
     assert_eq!(health(&mut user, &context).await, "Degraded", "the cluster was deleted");
 }

@@ -146,6 +146,19 @@ async fn a_node_that_a_dry_run_rejects_gets_no_objects_and_does_not_stop_an_upda
     }
 }
 
+/// Helm would roll a good release back.
+#[tokio::test]
+async fn a_webhook_that_is_down_delays_a_change_but_does_not_stall_it() {
+    let mut cluster = TestCluster::in_three_zones().await;
+    cluster.server.fail(&format!("DRY-RUN {PODS}"), "failed calling webhook");
+    cluster.resource.spec.pools[0].replicas = Some(4);
+    cluster.reconcile().await;
+    assert!(cluster.condition(Stalled).starts_with("False"));
+    let expected = "True Unreachable: kv-a-3-0 cannot be created: failed calling webhook";
+    assert_eq!(cluster.condition(crds::conditions::ConditionType::Reconciling), expected);
+    assert_eq!(cluster.set("kv-a-3"), None);
+}
+
 #[tokio::test]
 async fn repair_status_and_budget_continue_with_the_last_valid_spec() {
     let mut cluster = TestCluster::in_three_zones().await;

@@ -41,6 +41,17 @@ fn a_broken_first_spec_is_corrected_at_once() {
     assert!(world.observed.pods.iter().all(|pod| pod.ready));
 }
 
+#[test]
+fn a_failed_change_is_tried_again_after_it_was_reverted() {
+    let mut world = after_a_failed_change();
+    world.broken.clear();
+    for inputs in ["one", "two"] {
+        inputs.clone_into(&mut world.intent.pools[0].inputs);
+        world.run(80);
+        assert!(world.observed.pods.iter().all(|pod| pod.ready && pod.inputs == inputs), "{}", world.plan());
+    }
+}
+
 /// A cluster after a change that no pod starts with, and that was rolled back.
 fn after_a_failed_change() -> World {
     let mut world = World::settled(3);

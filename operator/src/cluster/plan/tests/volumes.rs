@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::world::{World, id, intent, pool};
 use crate::cluster::intent::Intent;
+use crate::cluster::intent::PoolIntent;
 use crate::cluster::observed::{RecordedStatus, Volume};
 use crate::cluster::plan::Step;
 
@@ -49,6 +50,19 @@ fn a_cluster_restarts_while_a_lost_volume_is_being_replaced() {
     assert_eq!(world.observed.pods.iter().filter(|pod| pod.ready).count(), 3, "{end}");
 }
 
+#[test]
+fn a_hibernated_cluster_reports_a_lost_volume_and_a_lost_machine() {
+    let mut world = World::settled(3);
+    world.bind_volumes();
+    world.intent.hibernate = true;
+    world.run(50);
+    assert_eq!(world.plan().problems, []);
+    world.delete_claim_and_pod("kv-a-0-0");
+    world.delete_machine("m2");
+    let plan = world.plan().to_string();
+    assert!(plan.contains("! VolumesMissing: ") && plan.contains("for kv-a-0-0, kv-a-1-0:"), "{plan}");
+}
+
 /// The meta group has three members, whatever the number of nodes.
 #[test]
 fn the_loss_of_the_meta_group_is_found_although_most_volumes_are_left() {
@@ -81,6 +95,29 @@ fn a_wrong_storage_class_is_corrected_before_there_are_volumes() {
     // A volume that exists is deleted only after its node was replaced.
     world.intent.pools[0].storage_class = Some("other".to_owned());
     assert!(!world.plan().to_string().contains("delete"), "{}", world.plan());
+}
+
+#[test]
+fn a_wrong_size_or_attributes_class_is_corrected_before_there_are_volumes() {
+    let mistakes: [fn(&mut PoolIntent); 2] =
+        [|pool| pool.storage *= 1_000, |pool| pool.attributes_class = Some("fsat".to_owned())];
+    for mistake in mistakes {
+        let mut first = intent(3);
+        first.pools[0].attributes_class = Some("fast".to_owned());
+        let correct = first.clone();
+        mistake(&mut first.pools[0]);
+        let mut world = World::new(first);
+        world.set_machines(0);
+        world.run(50);
+        world.intent = correct.clone();
+        world.run(50);
+        world.set_machines(3);
+        let steps = world.run(50);
+        assert!(!steps.contains("- drain"), "{steps}");
+        let pool = &correct.pools[0];
+        let claims = world.observed.claims.iter().map(|claim| (claim.requested, &claim.attributes_class));
+        assert_eq!(claims.collect::<Vec<_>>(), [(pool.storage, &pool.attributes_class); 3]);
+    }
 }
 
 #[test]
