@@ -42,11 +42,14 @@ kind_kubectl() { kubectl --kubeconfig "$kubeconfig" "$@"; }
 
 # The volumes of this storage class can be used on every machine, like network disks.
 add_network_class() {
+    local on_machine='{"nodePathMap": [{"node": "DEFAULT_PATH_FOR_NON_LISTED_NODES", "paths": ["/var/local-path-provisioner"]}]}'
+    # The provisioner then serves only the listed classes. Scenario 36 creates the class `migration`.
     kind_kubectl --namespace local-path-storage patch configmap local-path-config --patch-file /dev/stdin >/dev/null <<YAML
 data:
   config.json: |
     {"storageClassConfigs": {
-      "standard": {"nodePathMap": [{"node": "DEFAULT_PATH_FOR_NON_LISTED_NODES", "paths": ["/var/local-path-provisioner"]}]},
+      "standard": $on_machine,
+      "migration": $on_machine,
       "network": {"sharedFileSystemPath": "$network_volumes"}}}
 YAML
     kind_kubectl create --filename - >/dev/null <<YAML
@@ -116,12 +119,15 @@ cluster_join() {
     docker exec "$1" sh -c 'while iptables -t mangle -D POSTROUTING -o eth0 -j DROP; do :; done' 2>/dev/null
 }
 
-cluster_hang() { signal_kubelet "$1" STOP; }
-cluster_resume() { signal_kubelet "$1" CONT; }
-
-signal_kubelet() {
+cluster_hang() {
     require_machine "$1"
-    docker exec "$1" systemctl kill --signal "$2" kubelet
+    docker exec "$1" systemctl kill --signal STOP kubelet
+}
+
+# A machine that has just started has no kubelet yet.
+cluster_resume() {
+    require_machine "$1"
+    docker exec "$1" sh -c '! systemctl is-active --quiet kubelet 2>/dev/null || systemctl kill --signal CONT kubelet'
 }
 
 cluster_logs() { kind export logs "$1" --name "$kind_name" >/dev/null; }
