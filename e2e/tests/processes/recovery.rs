@@ -163,6 +163,8 @@ async fn the_documented_commands_recover_a_cluster_and_reuse_no_version() -> any
     let endpoint = metadata.lines().find_map(|line| line.strip_prefix("    export TRILITH_ENDPOINT="));
     let endpoint = endpoint.context("the endpoint is missing")?;
     let endpoint = endpoint.replace("/var/lib/trilith", &cluster.data(2)?.to_string_lossy());
+    let too_early = ["cluster", "recover", "--lost", "node-1,node-2", "--timeout", "1s"];
+    trilith(&endpoint, &too_early).await?.failed_with(1, "recover --metadata --lost node-1,node-2")?;
     let mut plan = String::new();
     for command in commands_in(metadata).chain(commands_in(partitions)) {
         if command.starts_with("rebalance") {

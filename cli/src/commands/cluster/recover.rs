@@ -74,7 +74,16 @@ impl Recover {
         let plan = self.plan.unwrap_or(0);
         let request =
             RecoverRequest { lost: self.lost.clone(), plan, accept_empty: self.accept_empty && plan != 0 };
-        let response = admin.recover(request.clone()).await?;
+        let response = match admin.recover(request.clone()).await {
+            // Without a plan, the request changes nothing.
+            Err(error) if error.is_unreachable() && plan == 0 && !self.metadata => anyhow::bail!(
+                "the metadata leader does not respond, so nothing was changed. If most of its replicas are lost, \
+                 begin with:\n  trilith cluster recover --metadata --lost {}{}",
+                self.lost.join(","),
+                context_flag(global)
+            ),
+            response => response?,
+        };
         let nodes = admin.status(StatusRequest::default()).await?.nodes;
         // The plan is 0 if its recovery has started already.
         if plan == 0 && response.plan != 0 {
