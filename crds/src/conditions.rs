@@ -40,7 +40,7 @@ names! {
         Reconciling,
         /// The operator cannot continue without a person.
         Stalled,
-        /// All partitions accept writes and linearizable reads.
+        /// All partitions accept writes and linearizable reads, and a pod is ready.
         Available,
         /// Something is broken or missing that existed before.
         Degraded,

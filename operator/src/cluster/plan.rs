@@ -401,12 +401,28 @@ impl Problem {
     }
 
     /// The problem of nodes without which groups have no majority. None: there are no such nodes.
-    fn lost_majority<'a>(nodes: impl Iterator<Item = &'a str>) -> Option<Self> {
+    fn lost_majority<'a>(observed: &ObservedCluster, nodes: impl Iterator<Item = &'a str>) -> Option<Self> {
         let names: Vec<&str> = nodes.collect::<BTreeSet<_>>().into_iter().take(MAX_LISTED_NODES).collect();
+        // Kubernetes moves no pod off a lost machine, because it may still write to its volume.
+        let held = observed.pods.iter().filter(|pod| {
+            names.contains(&pod.name.as_str())
+                && observed.is_on_lost_machine(pod)
+                && observed.machine_of_disk(&pod.seat).is_none()
+        });
+        let machines: Vec<&str> =
+            held.filter_map(|pod| pod.machine.as_deref()).collect::<BTreeSet<_>>().into_iter().collect();
+        let release = match machines.is_empty() {
+            true => String::new(),
+            false => format!(
+                "; a machine that is powered off releases its volumes after `kubectl taint node {} \
+                 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`",
+                machines.join(" ")
+            ),
+        };
         (!names.is_empty()).then(|| {
             Self::blocked(format!(
                 "partitions have no majority without {}: recover or uncordon their machines, or add one that can \
-                 mount their volumes; if their data is lost, see `trilith cluster recover`",
+                 mount their volumes{release}; if their data is lost, see `trilith cluster recover`",
                 names.join(", ")
             ))
         })
@@ -436,9 +452,11 @@ fn hibernate(plan: &mut Plan, intent: &Intent, observed: &ObservedCluster) {
     plan.problems.extend(create::lost_while_hibernating(observed));
     let left = observed.pods.len();
     if left > 0 || !plan.steps.is_empty() {
+        let lost = observed.pods.iter().find(|pod| observed.is_on_lost_machine(pod));
+        let cause = lost.map(|pod| format!("; the machine of {} is not ready", pod.name)).unwrap_or_default();
         plan.set_operation(
             Operation::Hibernate,
-            Some(format!("{} must still terminate", counted(left, "pod"))),
+            Some(format!("{} must still terminate{cause}", counted(left, "pod"))),
         );
         plan.requeue = Some(OPERATION_REQUEUE_SECONDS);
     }

@@ -61,11 +61,24 @@ impl Executor<'_> {
                 // Another pod may be terminating although the cache and the data plane still show
                 // it as healthy.
                 self.check_pods_unchanged().await?;
+                self.check_others_run(node)?;
                 match connection.can_restart(node, single_replica).await.map_err(data_plane)? {
                     Verdict::Yes => Ok(()),
                     Verdict::No(why) => Err(unsafe_step(why)),
                 }
             }
+        }
+    }
+
+    /// Checks that the other nodes on which the data plane counts are not about to stop, and have not just stopped.
+    fn check_others_run(&self, restarting: NodeId) -> StepResult {
+        let observed = &self.found.observed;
+        let runs =
+            |node| observed.pods.iter().any(|pod| pod.identity == Identity::Node(node) && !pod.deleting);
+        let mut others = observed.data.known().into_iter().flat_map(|view| view.nodes.values());
+        match others.find(|node| node.id != restarting && node.alive && !runs(node.id)) {
+            Some(node) => Err(unsafe_step(format!("{} is restarting.", node.name))),
+            None => Ok(()),
         }
     }
 

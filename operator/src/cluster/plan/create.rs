@@ -190,16 +190,18 @@ fn restart_nodes(intent: &Intent, observed: &ObservedCluster) -> Decision {
         return Decision::Block(Problem { reason: Reason::Unreachable, message });
     }
     let hint = undeclared_pool_hint(intent, observed);
+    let members = || observed.pods.iter().filter(|pod| observed.has_member_data(&pod.seat));
+    let lacks_machine = |pod: &Pod| observed.is_on_lost_machine(pod) || observed.is_stranded(pod);
+    // A survivor may be slow to respond, so it is not named if lost machines explain the outage.
+    let is_explained = members().filter(|pod| lacks_machine(pod)).count() * 2 >= members().count();
     let is_lost = |pod: &&Pod| {
         let is_late =
             pod.is_overdue(observed.now, intent.update.timeout) && !pod.is_starting() && !pod.fenced;
         let is_silent = is_late && (pod.problem.is_empty() || pod.is_unschedulable());
-        observed.has_member_data(&pod.seat)
-            && !pod.responds()
-            && (observed.is_on_lost_machine(pod) || observed.is_stranded(pod) || is_silent)
+        !pod.responds() && (lacks_machine(pod) || (is_silent && !is_explained))
     };
-    let lost = observed.pods.iter().filter(is_lost).map(|pod| pod.name.as_str());
-    match Problem::failing_member(observed).or_else(|| Problem::lost_majority(lost)) {
+    let lost = members().filter(is_lost).map(|pod| pod.name.as_str());
+    match Problem::failing_member(observed).or_else(|| Problem::lost_majority(observed, lost)) {
         Some(problem) => Decision::Block(Problem { message: problem.message + &hint, ..problem }),
         None => Decision::Wait(format!("no majority of the nodes responds yet{hint}")),
     }
@@ -230,14 +232,20 @@ fn find_lost_volumes(intent: &Intent, observed: &ObservedCluster) -> Option<Prob
         return None;
     }
     let named = if lost.is_empty() { String::new() } else { format!(" (lost: {})", lost.join(", ")) };
-    Some(Problem {
-        reason: Reason::VolumesMissing,
-        message: format!(
-            "the volumes of {left} of {expected} nodes are left{named}, which is not enough for a quorum: restore \
-             the others from volume snapshots; or, to start again without the data, delete this KVCluster and its \
-             claims, and create it again"
-        ),
-    })
+    let advice = match left {
+        0 => {
+            "restore all of them from volume snapshots; or, to start again, delete this KVCluster and its claims, and \
+             create it again"
+        }
+        _ => {
+            "bring the others back; if they are lost for good, continue from these with `trilith cluster recover \
+             --metadata`, as in the runbook"
+        }
+    };
+    let message = format!(
+        "the volumes of {left} of {expected} nodes are left{named}, which is not enough for a quorum: {advice}"
+    );
+    Some(Problem { reason: Reason::VolumesMissing, message })
 }
 
 /// Names the nodes that could not start after hibernation. An autoscaler removes the machines of local volumes

@@ -66,7 +66,9 @@ fn is_out_of_service(observed: &ObservedCluster, seat: &Seat, node: &NodeView) -
     let is_in_service = observed.pod(seat).is_some_and(|pod| {
         node.alive && !pod.deleting && !observed.is_on_lost_machine(pod) && (pod.ready || catches_up(pod))
     });
-    !is_in_service && !observed.pod(seat).is_some_and(|pod| pod.fenced)
+    // A fence only excuses a pod that could start its process again.
+    let is_fenced = |pod: &Pod| pod.fenced && !pod.deleting && !observed.is_on_lost_machine(pod);
+    !is_in_service && !observed.pod(seat).is_some_and(is_fenced)
 }
 
 /// Whether the machine of a seat would not accept its pod again.

@@ -126,6 +126,15 @@ fn available(facts: Facts<'_>) -> Finding {
     if let Some(problem) = reported(view, Severity::Critical) {
         return say(ConditionStatus::False, reason_of(problem), problem.message.clone());
     }
+    if facts.found.observed.pods.iter().all(|pod| !pod.ready) {
+        // The first node is ready a moment after the cluster was created.
+        let reason = if view.has_all_meta_voters() { Reason::NodesNotReady } else { Reason::Bootstrapping };
+        return say(
+            ConditionStatus::False,
+            reason,
+            "no pod is ready, so the Service has no endpoints".to_owned(),
+        );
+    }
     say(ConditionStatus::True, Reason::AsDeclared, "all partitions have a leader".to_owned())
 }
 

@@ -1,6 +1,7 @@
 //! Pods are restarted for updates and fences, but only while that is safe.
 
 use super::*;
+use crate::cluster::plan::Gate;
 
 #[tokio::test]
 async fn a_pod_is_restarted_only_when_the_data_plane_allows_it() {
@@ -156,6 +157,29 @@ async fn no_pod_is_restarted_while_another_one_terminates() {
         !conversation.contains("event Waiting"),
         "an outdated cache is no problem to report: {conversation}"
     );
+}
+
+/// A rollback does not wait for other pods in its plan, and the data plane notices a stop only after some seconds.
+#[tokio::test]
+async fn the_gate_blocks_any_restart_while_a_node_that_counts_as_alive_is_stopping() {
+    let (server, admin, mut pods, resource, now) = settled(3).await;
+    remove_leaders(&admin);
+    admin.script.lock().can_restart.can_restart = true;
+    pods[2].metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(now));
+    server.change(&format!("{PODS}/kv-a-2-0"), &json!(pods[2]));
+    let context = context(&server, pods, claims(&server));
+    let mut found = observe::objects(&context.caches, &resource, now.as_second());
+    let key = caches::namespaced_name(&resource);
+    observe::query_data_plane(&context.connections, &key, (None, resource.spec.security.mode), &mut found)
+        .await;
+    let pod = &found.observed.pods[1];
+    let gate =
+        Gate::CanRestart { node: placement::NodeId(node(1)), with_leaders: false, single_replica: false };
+    let restart =
+        Step::RestartPod { pod: pod.name.clone(), uid: pod.uid.clone(), gate, pool: "a".to_owned() };
+    let plan = Plan { steps: vec![restart], ..Plan::default() };
+    let outcome = Executor::new(&context, &resource, None, &found, &plan).execute().await;
+    assert_eq!(outcome.blocked.map(|blocked| blocked.why).as_deref(), Some("kv-a-2-0 is restarting."));
 }
 
 /// The status of a pod whose image cannot be pulled.

@@ -113,9 +113,10 @@ pub fn is_expected_back(intent: &Intent, observed: &ObservedCluster, seat: &Seat
     let is_changed = good.is_some_and(|good| *good != pod.inputs);
     let is_young = observed.now - pod.created < if is_changed { timeout.saturating_mul(2) } else { timeout };
     // Something may delete the pod again and again.
-    let is_young = is_young && seen_out_of_service_for(observed, node) / 4 < timeout.unsigned_abs();
+    let seen = seen_out_of_service_for(observed, node);
+    let is_young = is_young && seen / 4 < timeout.unsigned_abs();
     if pod.deleting {
-        return pod.fenced || is_young || absence < timeout;
+        return (pod.fenced && seen < timeout.unsigned_abs()) || is_young || absence < timeout;
     }
     // After a crash, a node may open its data for hours. Its startup probe limits that.
     pod.is_starting() || (is_young && !pod.has_lost_readiness() && (!pod.ready || pod.responds()))

@@ -1,19 +1,28 @@
 //! Moves the replicas off the nodes that leave, and then removes these nodes from the cluster.
 //!
 //! The replicas of an unreachable node are rebuilt as soon as enough other nodes can hold them. A node that
-//! works waits for its replacement, and serves again if the others become too few.
+//! works waits until its replacement is ready and has room, and serves again if the others become too few.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use crds::conditions::Reason;
 use placement::{NodeId, NodeState};
 use units::counted;
 
 use super::Changes;
 use super::defect::{is_down, is_expected_back};
 use super::roster::{Member, Roster};
+use crate::cluster::plan::due::is_due;
 use crate::cluster::plan::{DrainReason, Operation, Problem, Step};
 use crate::dataplane::{ClusterView, NodeView};
+
+/// Why a replacement that has joined cannot take the place of a node that works.
+enum Unfit<'a> {
+    /// The pod with this name is expected to become ready.
+    Starting(&'a str),
+    Failed(Problem),
+}
 
 /// Plans the next step of each node that leaves. `is_adding` is whether further nodes are about to join.
 pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) {
@@ -21,6 +30,7 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
     let mut serving = roster.members.iter().filter(|member| member.node.alive).count();
     // A node that restarts or has just joined will take replicas soon.
     let awaited: Vec<&Member<'_>> = roster.staying().filter(|member| !member.node.alive).collect();
+    let unfit = unfit_replacement(roster);
     let mut members: Vec<&Member<'_>> = roster.members.iter().rev().collect();
     members.sort_by_cached_key(|member| drain_order(roster, member));
     for member in members {
@@ -41,7 +51,7 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
             }
             Some(_) if is_adding || !awaited.is_empty() => false,
             Some(DrainReason::DiskFailing | DrainReason::NotReady | DrainReason::ClaimDeleted) => true,
-            Some(_) => others >= roster.intent.nodes() as usize,
+            Some(_) => unfit.is_none() && others >= roster.intent.nodes() as usize,
         };
         if !drains || node.state != NodeState::Drained {
             changes.steps.extend(unmark_drained(roster, member));
@@ -53,9 +63,14 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
         }
         let Some(why) = member.leaves else { continue };
         let new = awaited.iter().find(|member| !is_down(member.node));
-        let advances = if drains { drain(roster, node, why, changes) } else { is_adding || new.is_some() };
-        if let Some(new) = new.filter(|_| !drains) {
-            changes.wait(operation(why), format!("{} has not reported yet", new.node.name));
+        let waits = match (new, &unfit) {
+            (Some(new), _) => Some(format!("{} has not reported yet", new.node.name)),
+            (None, Some(Unfit::Starting(name))) => Some(format!("{name} is not ready yet")),
+            (None, _) => None,
+        };
+        let advances = if drains { drain(roster, node, why, changes) } else { is_adding || waits.is_some() };
+        if let Some(waits) = waits.filter(|_| !drains) {
+            changes.wait(operation(why), waits);
         }
         let is_cordoned = roster.observed.is_bound_to_cordoned_machine(&member.seat);
         changes.empties_machine |= is_cordoned && node.alive && advances;
@@ -66,6 +81,9 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
         drain(roster, node, DrainReason::IdentityLost, changes);
     }
     changes.problems.extend(too_few_declared(roster));
+    if let Some(Unfit::Failed(problem)) = unfit {
+        changes.problems.push(problem);
+    }
 }
 
 /// Names the nodes without which partitions have no majority. No replacement helps them.
@@ -77,9 +95,33 @@ pub fn lost_majority(roster: &Roster<'_>) -> Option<Problem> {
     };
     let voters = view.voter_sets.iter().filter(|voters| !has_majority(view, voters)).flatten();
     let down = voters.filter_map(|voter| view.nodes.get(voter)).filter(|node| is_down(node));
-    let problem =
-        Problem::lost_majority(down.filter(|node| !is_restarting(node)).map(|node| node.name.as_str()))?;
+    let problem = Problem::lost_majority(
+        observed,
+        down.filter(|node| !is_restarting(node)).map(|node| node.name.as_str()),
+    )?;
     Some(Problem::failing_member(roster.observed).unwrap_or(problem))
+}
+
+fn unfit_replacement<'a>(roster: &Roster<'a>) -> Option<Unfit<'a>> {
+    let Roster { intent, observed, .. } = *roster;
+    let is_replacement =
+        |member: &&Member<'_>| member.node.alive && observed.placement(&member.seat).is_some();
+    roster.staying().filter(is_replacement).find_map(|Member { seat, node, .. }| {
+        if node.disk_room == Some(0) && node.replicas == 0 {
+            let message =
+                format!("{} gets no replicas, because its volume has no room: raise storage.size", node.name);
+            return Some(Unfit::Failed(Problem::blocked(message)));
+        }
+        let pod = observed.pod(seat).filter(|pod| !pod.ready)?;
+        Some(if !pod.problem.is_empty() && is_due(intent, observed, pod) {
+            // The update must go on, because the spec may have been corrected.
+            Unfit::Failed(Problem { reason: Reason::NodesNotReady, ..Problem::failing(pod) })
+        } else if pod.is_overdue(observed.now, intent.update.timeout) {
+            Unfit::Failed(Problem::failing(pod))
+        } else {
+            Unfit::Starting(&pod.name)
+        })
+    })
 }
 
 /// The sort key of the nodes. If replacements arrive one by one, the node in the place of the new one leaves first.

@@ -221,3 +221,56 @@ fn a_pause_of_updates_and_a_disabled_repair_hold() {
         assert!(world.plan().to_string().contains(expected), "{}", world.plan());
     }
 }
+
+/// A cluster in which the replacement kv-a-3-0 of a cordoned node has just joined.
+fn with_joined_replacement() -> World {
+    let mut world = local(4);
+    world.cordon("m1");
+    world.run_until(50, |step| step.name() == "join");
+    world.settle();
+    assert!(world.plan().to_string().contains("- drain kv-a-0-0"), "{}", world.plan());
+    world
+}
+
+/// Its node works, but a sidecar does not.
+#[test]
+fn a_replacement_whose_pod_is_not_ready_gets_no_replicas() {
+    let mut world = with_joined_replacement();
+    world.pod_mut("kv-a-3-0").ready = false;
+    let plan = world.plan();
+    assert_eq!(plan.waiting_for.as_deref(), Some("kv-a-3-0 is not ready yet"), "{plan}");
+    assert!(plan.holds_evictions && !plan.to_string().contains("- drain"), "{plan}");
+    world.observed.now += world.intent.update.timeout;
+    let plan = world.plan().to_string();
+    assert!(plan.contains("! PodFailing: kv-a-3-0") && !plan.contains("- drain kv-a-0-0"), "{plan}");
+}
+
+#[test]
+fn a_corrected_spec_reaches_a_replacement_whose_sidecar_fails() {
+    let mut world = with_joined_replacement();
+    let pod = world.pod_mut("kv-a-3-0");
+    pod.ready = false;
+    "container proxy: its image cannot be pulled".clone_into(&mut pod.problem);
+    "two".clone_into(&mut world.intent.pools[0].inputs);
+    assert!(world.plan().to_string().contains("- restart kv-a-3-0"), "{}", world.plan());
+}
+
+#[test]
+fn a_replacement_whose_volume_is_too_small_gets_no_replicas() {
+    let mut world = with_joined_replacement();
+    world.node_mut("kv-a-3-0").disk_room = Some(0);
+    let plan = world.plan().to_string();
+    assert!(plan.contains("has no room: raise storage.size") && !plan.contains("- drain"), "{plan}");
+}
+
+#[test]
+fn without_a_majority_the_advice_releases_network_volumes_but_not_local_ones() {
+    for (mut world, is_released) in [(World::on_machines(5), true), (local(5), false)] {
+        world.lose_machine("m1");
+        world.lose_machine("m2");
+        world.run(50);
+        let plan = world.plan().to_string();
+        assert!(plan.contains("no majority without kv-a-0-0, kv-a-1-0:"), "{plan}");
+        assert_eq!(plan.contains("kubectl taint node m1 m2 "), is_released, "{plan}");
+    }
+}

@@ -102,6 +102,18 @@ fn a_fenced_node_is_left_alone_until_the_fence_is_removed() {
 }
 
 #[test]
+fn a_fenced_node_whose_machine_is_lost_is_replaced_once_the_fence_is_removed() {
+    let mut world = World::on_machines(4);
+    world.intent.fence = Fence::from("kv-a-1-0");
+    world.run(80);
+    world.lose_machine("m2");
+    assert!(!world.run_for_an_hour().contains("- create"));
+    world.intent.fence = Fence::default();
+    world.run_for_an_hour();
+    world.assert_healthy_on(&["m1", "m3", "m4"]);
+}
+
+#[test]
 fn partitions_lose_their_quorum_only_if_the_fence_is_forced() {
     let fenced = |world: &World| world.observed.pods.iter().filter(|pod| pod.fenced).count();
     let mut world = World::settled(3);

@@ -127,6 +127,13 @@ fn the_conditions_follow_the_problems_that_the_nodes_report() {
 }
 
 #[test]
+fn a_cluster_without_a_ready_pod_is_not_available() {
+    let mut case = Case::healthy();
+    case.found.observed.pods.iter_mut().for_each(|pod| pod.ready = false);
+    assert_eq!(condition(&case.report(), ConditionType::Available).0, ConditionStatus::False);
+}
+
+#[test]
 fn the_balance_names_idle_nodes_and_splits() {
     let mut case = Case::healthy();
     let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
