@@ -144,7 +144,9 @@ fn check_majority_is_lost(
         replicas.any(|replica| replica.id.0 == **voter && !lost.contains(&replica.node))
     };
     if own.is_leader || own.voters.iter().filter(survives).count() * 2 > own.voters.len() {
-        return Err(rejected("the metadata has a majority without these nodes: wait for its leader"));
+        return Err(rejected(
+            "the metadata has a majority without these nodes: wait for its leader, and omit --metadata",
+        ));
     }
     Ok(())
 }

@@ -100,13 +100,25 @@ impl PartitionRecoveries {
         let affected = state.without_majority(lost).map(|partition| partition.id);
         let affected: Vec<PartitionId> = affected.filter(|id| moving.contains(id)).collect();
         for id in affected {
-            let Some(leader) = leaders.get(&id) else { continue };
+            let Some(leader) = leaders.get(&id).filter(|_| may_have_quorum(view, id)) else { continue };
             if self.meta_client.observe(*leader, id).await.is_some() {
                 return Err(rejected(format!("partition {id} still has a leader: wait until its move ends")));
             }
         }
         Ok(())
     }
+}
+
+/// Whether enough voters of a partition are alive, in the configuration of any of its replicas. A leader without
+/// them would take longer to notice than a call may last.
+fn may_have_quorum(view: &ClusterView, partition: PartitionId) -> bool {
+    let reports = view.alive().into_iter().filter_map(|node| view.reports().last_report(node));
+    let groups = reports.flat_map(|last| &last.report.groups);
+    let alive: Vec<_> = groups.filter(|group| group.partition == partition.0).collect();
+    alive.iter().any(|group| {
+        let voting = alive.iter().filter(|other| group.voters.contains(&other.replica)).count();
+        group.joint || voting * 2 > group.voters.len()
+    })
 }
 
 /// The nodes with these UUIDs or names. Those that a previous call has removed are found too.
