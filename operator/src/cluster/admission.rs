@@ -62,10 +62,11 @@ pub async fn plan_with_dry_runs(
         }
         if found.observed.rejections.len() == known {
             // A webhook that restarts stops the same steps as a rejection, but needs no person.
-            let is_transient = failed_requests == known && known > 0;
-            let rejected =
-                plan.problems.iter_mut().filter(|problem| problem.reason == Reason::ObjectRejected);
-            rejected.filter(|_| is_transient).for_each(|problem| problem.reason = Reason::Unreachable);
+            if known > 0 && failed_requests == known {
+                for problem in plan.problems.iter_mut().filter(|one| one.reason == Reason::ObjectRejected) {
+                    problem.reason = Reason::Unreachable;
+                }
+            }
             return plan;
         }
     }
