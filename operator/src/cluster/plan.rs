@@ -24,6 +24,7 @@ mod deletion;
 mod displaced;
 mod due;
 mod evictions;
+mod failed_change;
 mod fence;
 mod moves;
 mod nodes;
@@ -195,7 +196,7 @@ pub fn plan(intent: &Intent, observed: &ObservedCluster) -> Plan {
     let has_problem = |reason| plan.problems.iter().any(|problem| problem.reason == reason);
     // The rejected template may only be in use because of the rollback.
     if has_problem(Reason::ObjectRejected) && !has_problem(Reason::RolledBack) {
-        plan.problems.extend(rollback::rolled_back_problem(intent, observed));
+        plan.problems.extend(failed_change::rolled_back_problem(intent, observed));
     }
     plan.problems.extend(claim_problems);
     if rolls_back {

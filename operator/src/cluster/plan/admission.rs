@@ -14,7 +14,7 @@ use crds::conditions::Reason;
 use crate::cluster::intent::{Intent, PoolIntent};
 use crate::cluster::observed::{MissingPod, NewPod, ObservedCluster, POD_CREATION_SECONDS, Pod, Seat};
 
-use super::rollback::was_rolled_back;
+use super::failed_change::was_rolled_back;
 use super::{Gate, Plan, Problem, Step, Template};
 
 /// The seconds between two retries of a missing pod that a dry run admits.

@@ -19,7 +19,8 @@ use crate::dataplane::{ClusterView, NodeView};
 use super::admission::is_correction_rejected;
 use super::displaced::{is_displaced, release_template};
 use super::due::{can_retry_pull, due_pods, is_absent, is_restart_requested, outdated, updated};
-use super::rollback::{roll_back, rolled_back_pods, rolled_back_problem, was_rolled_back};
+use super::failed_change::{rolled_back_problem, was_rolled_back};
+use super::rollback::{roll_back, rolled_back_pods};
 use super::{Decision, Gate, Problem, Step, add_new_steps, admission, preflight};
 
 /// A changed template must keep a container running for at least this long, in seconds, before the

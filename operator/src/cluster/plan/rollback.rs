@@ -1,19 +1,16 @@
 //! Decides whether a change of a template has failed, and restores the last good template.
 //!
-//! The [record](crate::cluster::update) of the failure keeps the change from being tried again, until its cause
-//! may have ended. [`super::roll`] restarts the pods.
-
-use crds::conditions::Reason;
+//! The [record](crate::cluster::update) of the failure stays. [`super::roll`] restarts the pods.
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{ObservedCluster, Pod, PoolTemplate};
 use crate::cluster::update::{FailedChange, FailureCause, GoodTemplate};
 use crate::dataplane::NodeView;
 
+use super::Step;
 use super::admission::{self, is_correction_rejected};
 use super::displaced::has_moved_nodes;
 use super::due::{can_retry_pull, is_absent, outdated, updated};
-use super::{Problem, Step};
 
 /// While another node is down, a change with which a pod fails is rolled back after this many
 /// seconds, if the timeout is longer: the partitions may need the node. So is a change with which a pod
@@ -74,39 +71,6 @@ pub(super) fn rolled_back_pods<'a>(
             && (is_rolled_back || observed.keeps_template(&pod.seat))
             && observed.inputs_at(&pod.seat) != Some(&pod.inputs)
     })
-}
-
-/// Whether the current spec of a pool was tried and rolled back, and its cause may still hold.
-pub(super) fn was_rolled_back(intent: &Intent, observed: &ObservedCluster, pool: &str) -> bool {
-    lasting_failure(intent, observed, pool).is_some()
-}
-
-/// The problem of a change that was rolled back.
-pub(super) fn rolled_back_problem(intent: &Intent, observed: &ObservedCluster) -> Option<Problem> {
-    let mut pools = intent.pools.iter().map(|pool| &pool.name);
-    let (pool, failed) = pools.find_map(|pool| Some((pool, lasting_failure(intent, observed, pool)?)))?;
-    let FailedChange { pod, message, .. } = failed;
-    let remedy = match failed.cause {
-        FailureCause::MissingMachine => "it is tried again once a free machine suits it, or correct the spec",
-        FailureCause::MissingImage { .. } | FailureCause::Other => "correct the spec to continue",
-    };
-    let message =
-        format!("the change of pool {pool} was rolled back, because {pod} failed: {message}; {remedy}");
-    Some(Problem { reason: Reason::RolledBack, message })
-}
-
-fn lasting_failure<'a>(
-    intent: &Intent,
-    observed: &'a ObservedCluster,
-    pool: &str,
-) -> Option<&'a FailedChange> {
-    let failed = observed.templates.get(pool)?.update.failure_of(&intent.pool(pool)?.inputs)?;
-    let lasts = match &failed.cause {
-        FailureCause::MissingImage { pull } => *pull == intent.pull,
-        FailureCause::MissingMachine => !observed.has_free_machine(pool),
-        FailureCause::Other => true,
-    };
-    lasts.then_some(failed)
 }
 
 /// Whether the program of the last good template can read the data: the cluster version was not

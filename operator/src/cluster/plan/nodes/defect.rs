@@ -10,7 +10,7 @@ use super::roster::{Member, Roster};
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{Identity, ObservedCluster, Pod, Seat};
 use crate::cluster::plan::displaced::is_displaced;
-use crate::cluster::plan::rollback::was_rolled_back;
+use crate::cluster::plan::failed_change::was_rolled_back;
 use crate::cluster::plan::timers::{machine_closed_for, out_of_service_for, seen_out_of_service_for};
 use crate::cluster::plan::{DrainReason, Problem, claims};
 use crate::dataplane::NodeView;
