@@ -84,7 +84,7 @@ async fn recover_from_one_volume(stage: &Stage) -> anyhow::Result<()> {
     let mut command = format!("trilith cluster recover --metadata --lost {ids}");
     for _ in 0..3 {
         let output = until_every(&command, POLL_INTERVAL, async || exec(&command).await).await?;
-        command = output.lines().last().unwrap_or_default().trim().to_owned();
+        output.lines().last().unwrap_or_default().trim().clone_into(&mut command);
     }
     ensure!(command == "trilith rebalance --apply", "the recovery ends with {command:?}");
     stage.await_ready("orders", "default").await?;
