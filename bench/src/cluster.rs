@@ -1,6 +1,7 @@
 //! Starts the servers of a system on loopback. Each child module has the settings of its system.
 
 mod etcd;
+mod pods;
 mod process;
 mod programs;
 mod redis;
@@ -17,9 +18,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Api, Target, grpc::Security};
 use crate::row::{Row, Setup, System};
+pub use pods::{PodCluster, PodLimits, Server};
 use process::Process;
 pub use process::output;
-pub use programs::Programs;
+pub use programs::{Programs, kvrocks};
 pub use usage::Usage;
 
 const NODES: usize = 3;

@@ -77,24 +77,13 @@ impl Load {
         .await
     }
 
-    /// Measures for `duration`, after a warm-up of a quarter of it. The first error ends the load.
     pub async fn run(&self, target: &Target, duration: Duration) -> anyhow::Result<Measurement> {
         let Concurrency { clients, pipeline } = self.row.concurrency;
         let clients = connect(target, clients).await?;
-        let start = Instant::now() + duration / 4;
-        let end = start + duration;
-        let recorder = RefCell::new(Recorder::new(start, end)?);
-        run_clients(clients, async |mut client| {
-            while Instant::now() < end {
-                let operations = self.operations(pipeline);
-                let sent = Instant::now();
-                self.execute(&mut client, &operations).await?;
-                recorder.borrow_mut().record(pipeline, sent, Instant::now())?;
-            }
-            Ok(())
+        measure(clients, duration, pipeline, async |client| {
+            self.execute(client, &self.operations(pipeline)).await
         })
-        .await?;
-        recorder.into_inner().finish()
+        .await
     }
 
     /// The time from `fault` until an operation succeeds. Attempts do not wait for earlier ones, so the
@@ -168,9 +157,32 @@ async fn connect(target: &Target, count: usize) -> anyhow::Result<Vec<Client>> {
     timeout(REQUEST_TIMEOUT, target.connect(count)).await.context("the clients could not connect")?
 }
 
-async fn run_clients(
-    clients: Vec<Client>,
-    run: impl AsyncFn(Client) -> anyhow::Result<()>,
+/// Measures for `duration`, after a warm-up of a quarter of it. Each call of `send` has this many operations. The
+/// first error ends the load.
+pub async fn measure<C>(
+    clients: Vec<C>,
+    duration: Duration,
+    operations: usize,
+    send: impl AsyncFn(&mut C) -> anyhow::Result<()>,
+) -> anyhow::Result<Measurement> {
+    let start = Instant::now() + duration / 4;
+    let end = start + duration;
+    let recorder = RefCell::new(Recorder::new(start, end)?);
+    run_clients(clients, async |mut client| {
+        while Instant::now() < end {
+            let sent = Instant::now();
+            send(&mut client).await?;
+            recorder.borrow_mut().record(operations, sent, Instant::now())?;
+        }
+        Ok(())
+    })
+    .await?;
+    recorder.into_inner().finish()
+}
+
+pub async fn run_clients<C>(
+    clients: Vec<C>,
+    run: impl AsyncFn(C) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let running: FuturesUnordered<_> = clients.into_iter().map(|client| run(client)).collect();
     // All clients are in one task, whose budget would otherwise end after a few of them.

@@ -7,7 +7,8 @@
 //!           report
 //! ```
 //!
-//! Start reading in [`table`], which has a row for each load, and then in [`runner`].
+//! Start reading in [`table`], which has a row for each load, and then in [`runner`]. [`size`] and
+//! [`scale_out`] are benchmarks of their own, whose servers have the limits of pods.
 //! `docs/internals/benchmarks/README.md` describes the method.
 
 #![expect(clippy::print_stdout, reason = "the results are the output of this program")]
@@ -21,6 +22,8 @@ mod report;
 mod results;
 mod row;
 mod runner;
+mod scale_out;
+mod size;
 mod table;
 mod workload;
 
@@ -39,6 +42,10 @@ use tokio::signal::unix::{SignalKind, signal};
 enum Command {
     /// Run loads, and write a report.
     Run(Box<options::Options>),
+    /// Measure pods with more data than memory. This needs root.
+    Size(Box<size::Options>),
+    /// Grow a cluster from three to nine nodes under load. This needs root.
+    ScaleOut(scale_out::Options),
     /// List the loads.
     List,
     /// Delay TCP connections. The end-to-end tests use this as the network between zones.
@@ -48,7 +55,9 @@ enum Command {
 
 fn main() -> anyhow::Result<()> {
     match Command::parse() {
-        Command::Run(options) => run(&options)?,
+        Command::Run(options) => run(runner::run(&options))?,
+        Command::Size(options) => run(size::run(&options))?,
+        Command::ScaleOut(options) => run(scale_out::run(&options))?,
         Command::List => println!("{}", report::loads(table::ROWS)),
         Command::Delay(proxy) => proxy.run()?,
     }
@@ -57,12 +66,12 @@ fn main() -> anyhow::Result<()> {
 
 /// The generator shares the machine with the servers, and one thread takes the least time from them.
 #[tokio::main(flavor = "current_thread")]
-async fn run(options: &options::Options) -> anyhow::Result<()> {
+async fn run(benchmark: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     // A signal drops the clusters, which stops their processes and removes their data.
     tokio::select! {
-        outcome = runner::run(options) => outcome,
+        outcome = benchmark => outcome,
         _ = interrupt.recv() => bail!("the run was interrupted"),
         _ = terminate.recv() => bail!("the run was terminated"),
     }

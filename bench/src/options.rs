@@ -104,7 +104,7 @@ fn selects(name: &str, row: &Row) -> bool {
     if name.ends_with('-') { row.name.starts_with(name) } else { row.name == name }
 }
 
-fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
+pub fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
     Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 

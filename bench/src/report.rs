@@ -2,7 +2,7 @@
 
 mod chart;
 mod environment;
-mod text;
+pub mod text;
 
 use std::fs;
 use std::path::{Path, PathBuf};

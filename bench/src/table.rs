@@ -45,6 +45,9 @@ pub const ROWS: &[Row] = &[
     row("rest-get",             GET,       SMALL,    MANY,      Rest,   Plain,            &[Valkey]),
     row("put-8-partitions",     PUT,       SMALL,    MANY,      Grpc,   Partitions(8),    &[]),
     row("put-64-partitions",    PUT,       SMALL,    MANY,      Grpc,   Partitions(64),   &[]),
+    row("crowd-1-partition",    PUT,       SMALL,    CROWD,     Grpc,   Partitions(1),    &[]),
+    row("crowd-8-partitions",   PUT,       SMALL,    CROWD,     Grpc,   Partitions(8),    &[]),
+    row("crowd-64-partitions",  PUT,       SMALL,    CROWD,     Grpc,   Partitions(64),   &[]),
     row("put-beside-flood",     PUT,       SMALL,    ONE,       Grpc,   Flood,            &[]),
     row("index-put",            PUT_JSON,  SMALL,    MANY,      Grpc,   Indexes,          &[]),
     row("index-query",          QUERY,     SMALL,    FEW,       Grpc,   Indexes,          &[]),
@@ -70,6 +73,7 @@ const LARGE: Data = Data { keys: 600_000, value_bytes: 1_000 };
 const ONE: Concurrency = Concurrency { clients: 1, pipeline: 1 };
 const FEW: Concurrency = Concurrency { clients: 16, pipeline: 1 };
 const MANY: Concurrency = Concurrency { clients: 64, pipeline: 1 };
+const CROWD: Concurrency = Concurrency { clients: 1_024, pipeline: 1 };
 const PIPELINES: Concurrency = Concurrency { clients: 64, pipeline: 16 };
 
 const ETCD: &[System] = &[Etcd];

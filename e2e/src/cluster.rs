@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use anyhow::Context as _;
+use pod::{ControlGroup, DiskModel, ModelledDisk, Volume};
 use proto::v1::{CreateTableRequest, InitRequest, JoinRequest};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-pub use self::control_group::ControlGroup;
 pub use self::tampering::DiskFault;
 use self::tampering::FaultInjection;
 use crate::network::loss::Loss;
@@ -22,7 +22,6 @@ use crate::until;
 use crate::{TIMEOUT, programs};
 
 pub mod ask;
-mod control_group;
 pub mod security;
 mod tampering;
 
@@ -47,20 +46,24 @@ pub struct ClusterOptions {
     pub round_trip_ms: Option<u64>,
     /// The memory above which the kernel kills a node. This needs root.
     pub memory_limit_bytes: Option<u64>,
+    /// The size of a volume on a network disk for each node. This needs a memory limit and a C compiler.
+    pub volume_bytes: Option<u64>,
 }
 
 /// A cluster. Dropping it kills its processes and deletes its data folders.
 #[derive(Debug)]
 pub struct Cluster {
     program: PathBuf,
-    folder: TempDir,
     arguments: Vec<String>,
     network: Network,
     /// The library that injects faults, if the cluster uses it.
     fault_library: Option<PathBuf>,
     round_trip_ms: Option<u64>,
     memory_limit_bytes: Option<u64>,
+    volumes: Option<(u64, ModelledDisk)>,
     nodes: Vec<Node>,
+    /// It must be dropped after the volumes in it.
+    folder: TempDir,
     /// Whether anonymous clients have no rights, so that queries use the admin sockets.
     requires_security: bool,
     finished: bool,
@@ -78,6 +81,8 @@ struct Node {
     process: Option<Process>,
     /// It must be dropped after the process.
     control_group: Option<ControlGroup>,
+    /// With the words before the command that make it slow.
+    volume: Option<(Volume, Vec<String>)>,
     paused: bool,
 }
 
@@ -91,6 +96,7 @@ impl Default for ClusterOptions {
             fault_injection: false,
             round_trip_ms: None,
             memory_limit_bytes: None,
+            volume_bytes: None,
         }
     }
 }
@@ -138,7 +144,9 @@ impl Cluster {
     /// Starts nodes that belong to no cluster.
     pub async fn start_nodes(shape: ClusterOptions) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("trilith-e2e-").tempdir()?;
+        let prepare = |bytes| anyhow::Ok((bytes, ModelledDisk::prepare(DiskModel::Network, folder.path())?));
         let mut cluster = Self {
+            volumes: shape.volume_bytes.map(prepare).transpose()?,
             program: programs::find("trilith-node")?,
             fault_library: shape.fault_injection.then(|| tampering::library(folder.path())).transpose()?,
             folder,
@@ -192,6 +200,11 @@ impl Cluster {
             self.fault_library.clone().map(|library| FaultInjection::new(library, file)).transpose()?;
         let proxy = self.round_trip_ms.map(|ms| start_proxy(&addresses, ms, &log)).transpose()?;
         let control_group = self.memory_limit_bytes.map(ControlGroup::with_memory_limit).transpose()?;
+        let mount = |((bytes, disk), group): (&(u64, ModelledDisk), _)| {
+            let volume = Volume::mount(&data.with_extension("image"), *bytes)?;
+            disk.attach(&volume, group).map(|prefix| (volume, prefix))
+        };
+        let volume = self.volumes.as_ref().zip(control_group.as_ref()).map(mount).transpose()?;
         self.nodes.push(Node {
             name,
             addresses,
@@ -201,6 +214,7 @@ impl Cluster {
             proxy,
             process: None,
             control_group,
+            volume,
             paused: false,
         });
         Ok(self.nodes.len() - 1)
@@ -266,6 +280,7 @@ impl Cluster {
         let common = self.arguments.clone();
         let node = self.node_mut(node)?;
         let mut command: Vec<_> = node.control_group.iter().flat_map(ControlGroup::prefix).collect();
+        command.extend(node.volume.iter().flat_map(|(_, prefix)| prefix.clone()));
         command.extend(node.addresses.command_prefix.clone());
         command.extend(node.faults.iter().flat_map(FaultInjection::prefix));
         command.push(program);

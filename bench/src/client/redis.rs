@@ -34,9 +34,20 @@ impl Client {
         self.exchange(commands).await
     }
 
+    /// Sends commands together. Returns the strings and numbers of all replies, without their arrays.
+    pub async fn pipeline(&mut self, commands: &[Vec<Vec<u8>>]) -> anyhow::Result<Vec<Vec<u8>>> {
+        self.buffer.clear();
+        commands.iter().try_for_each(|words| encode(words, &mut self.buffer))?;
+        self.socket.write_all(&self.buffer).await?;
+        let mut replies = Vec::new();
+        let keep = |reply: &[u8]| replies.push(reply.to_vec());
+        read_replies(&mut self.socket, commands.len(), &mut self.buffer, keep).await?;
+        Ok(replies)
+    }
+
     async fn exchange(&mut self, commands: usize) -> anyhow::Result<()> {
         self.socket.write_all(&self.buffer).await?;
-        read_replies(&mut self.socket, commands, &mut self.buffer).await
+        read_replies(&mut self.socket, commands, &mut self.buffer, |_| {}).await
     }
 }
 
@@ -96,18 +107,20 @@ async fn read_replies(
     socket: &mut (impl AsyncBufRead + Unpin),
     mut count: usize,
     buffer: &mut Vec<u8>,
+    mut visit: impl FnMut(&[u8]),
 ) -> anyhow::Result<()> {
     while count > 0 {
         count -= 1;
         let line = read_line(socket, buffer).await?;
         match line.split_at_checked(1) {
-            Some(("+" | ":", _)) => {}
+            Some(("+" | ":", text)) => visit(text.as_bytes()),
             Some(("$" | "*", "-1")) => bail!("a read found nothing"),
             Some(("*", elements)) => count += elements.parse::<usize>()?,
             Some(("$", length)) => {
                 let length: usize = length.parse()?;
                 buffer.resize(length + "\r\n".len(), 0);
                 socket.read_exact(buffer).await?;
+                visit(&buffer[..length]);
             }
             _ => bail!("the server replied {line}"),
         }
@@ -133,14 +146,17 @@ mod tests {
     #[tokio::test]
     async fn replies_are_read_to_their_end() {
         let mut replies = &b"+OK\r\n*2\r\n:1\r\n$4\r\na\r\nb\r\n+NEXT\r\n"[..];
-        read_replies(&mut replies, 2, &mut Vec::new()).await.unwrap();
+        read_replies(&mut replies, 2, &mut Vec::new(), |_| {}).await.unwrap();
         assert_eq!(replies, b"+NEXT\r\n");
     }
 
     #[tokio::test]
     async fn errors_missing_values_and_incomplete_replies_fail() {
         for reply in ["-OOM\r\n", "$-1\r\n", "$4\r\nab", "+OK"] {
-            assert!(read_replies(&mut reply.as_bytes(), 1, &mut Vec::new()).await.is_err(), "{reply}");
+            assert!(
+                read_replies(&mut reply.as_bytes(), 1, &mut Vec::new(), |_| {}).await.is_err(),
+                "{reply}"
+            );
         }
     }
 }

@@ -42,9 +42,6 @@ impl Programs {
 }
 
 fn locate(system: System, options: &Options) -> anyhow::Result<PathBuf> {
-    let script = |name: &str, arguments: &[&str]| {
-        output(Command::new(name).args(arguments).stderr(Stdio::inherit())).map(PathBuf::from)
-    };
     Ok(match system {
         System::Trilith => match &options.programs {
             Some(folder) => folder.join("trilith"),
@@ -56,8 +53,16 @@ fn locate(system: System, options: &Options) -> anyhow::Result<PathBuf> {
             None => script("bench/etcd.sh", &[])?,
         },
         System::Valkey | System::ValkeyAlone => script("bench/valkey.sh", &[])?.join("valkey-server"),
-        System::Kvrocks => script("scripts/prebuilt.sh", &["kvrocks"])?,
+        System::Kvrocks => kvrocks()?,
     })
+}
+
+pub fn kvrocks() -> anyhow::Result<PathBuf> {
+    script("scripts/prebuilt.sh", &["kvrocks"])
+}
+
+fn script(name: &str, arguments: &[&str]) -> anyhow::Result<PathBuf> {
+    output(Command::new(name).args(arguments).stderr(Stdio::inherit())).map(PathBuf::from)
 }
 
 fn version(program: &Path) -> anyhow::Result<String> {

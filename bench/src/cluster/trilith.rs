@@ -18,16 +18,15 @@ use crate::client::{Api, Target};
 use crate::row::{Protocol, Row, Setup};
 
 /// The ports of the first node.
-const GRPC_PORT: u16 = 7400;
+pub(super) const GRPC_PORT: u16 = 7400;
 const HTTP_PORT: u16 = 7402;
-const REDIS_PORT: u16 = 6379;
+pub(super) const REDIS_PORT: u16 = 6379;
 /// Each further node adds this to its ports.
-const PORT_DISTANCE: u16 = 10;
+pub(super) const PORT_DISTANCE: u16 = 10;
 
 pub async fn start(program: &Path, row: &Row, folder: TempDir) -> anyhow::Result<Cluster> {
     let nodes = if row.setup == Setup::OneNode { 1 } else { NODES as u16 };
-    let ports = [GRPC_PORT, REDIS_PORT].into_iter().flat_map(|first| first..first + nodes * PORT_DISTANCE);
-    let offset = free_port_offset(&ports.collect::<Vec<_>>())?;
+    let offset = port_offset(nodes)?;
     let endpoints =
         |port: u16| (0..nodes).map(move |node| format!("127.0.0.1:{}", port + offset + node * PORT_DISTANCE));
 
@@ -71,6 +70,12 @@ pub async fn start(program: &Path, row: &Row, folder: TempDir) -> anyhow::Result
         _processes: processes,
         _folder: Some(folder),
     })
+}
+
+/// An offset with which the ports of this many nodes are free.
+pub(super) fn port_offset(nodes: u16) -> anyhow::Result<u16> {
+    let ports = [GRPC_PORT, REDIS_PORT].into_iter().flat_map(|first| first..first + nodes * PORT_DISTANCE);
+    free_port_offset(&ports.collect::<Vec<_>>())
 }
 
 /// The leader of the first partition.

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use e2e::cluster::ControlGroup;
 use e2e::commands::trilith;
 use e2e::http_connection::HttpConnection;
 use e2e::{Cluster, ClusterOptions, Scenario, limit, scenario};
 use futures::future::join_all;
+use pod::ControlGroup;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep_until, timeout};
 use trilith_client::{PutOptions, Table};

@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use e2e::cluster::ControlGroup;
 use e2e::{Cluster, ClusterOptions, Scenario, limit};
+use pod::ControlGroup;
 use proto::v1::{CreateTableRequest, GetRequest, PutRequest};
 use tokio::time::{sleep, timeout};
 

@@ -3,12 +3,13 @@
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
 const ROOT: &str = "/sys/fs/cgroup";
 /// The default of the kernel and of Kubernetes.
-const PERIOD_MICROSECONDS: f64 = 100_000.0;
+const DEFAULT_PERIOD: Duration = Duration::from_millis(100);
 
 /// A control group of version 1 or 2. Dropping it removes it, if its processes have exited.
 #[derive(Debug)]
@@ -34,9 +35,34 @@ impl ControlGroup {
         Self::create("cpu")
     }
 
+    /// Sets a quota with the period of Kubernetes.
     pub fn set_processor_quota(&self, cores: f64) -> anyhow::Result<()> {
-        let file = if self.folder.join("cpu.max").exists() { "cpu.max" } else { "cpu.cfs_quota_us" };
-        self.set(file, (cores * PERIOD_MICROSECONDS).round())
+        self.set_processor_quota_per(DEFAULT_PERIOD, cores)
+    }
+
+    /// A process that has used its quota waits for the next period.
+    pub fn set_processor_quota_per(&self, period: Duration, cores: f64) -> anyhow::Result<()> {
+        let [quota, period] = [period.mul_f64(cores), period].map(|time| time.as_micros());
+        if self.folder.join("cpu.max").exists() {
+            return self.set("cpu.max", format_args!("{quota} {period}"));
+        }
+        self.set("cpu.cfs_period_us", period)?;
+        self.set("cpu.cfs_quota_us", quota)
+    }
+
+    /// Limits the reads and the writes of a device, each. `number` is `MAJOR:MINOR`. Returns the words before a
+    /// command that the limit needs.
+    pub(crate) fn limit_device(&self, number: &str, bytes_per_second: u64) -> anyhow::Result<Vec<String>> {
+        let root = Path::new(ROOT);
+        if root.join("cgroup.controllers").exists() {
+            fs::write(root.join("cgroup.subtree_control"), "+io")
+                .context("cannot enable the io controller")?;
+            self.set("io.max", format_args!("{number} rbps={bytes_per_second} wbps={bytes_per_second}"))?;
+            return Ok(Vec::new());
+        }
+        // In version 1, the kernel writes dirty pages for the root. So the process joins that group.
+        set_root_limit(number, bytes_per_second)?;
+        Ok(prefix(&root.join("blkio")).into())
     }
 
     /// Moves a running process into this group.
@@ -47,8 +73,7 @@ impl ControlGroup {
     /// The words before a command that start it in this group. If a process were moved later, its
     /// earlier memory would not count.
     pub fn prefix(&self) -> [String; 4] {
-        let processes = self.folder.join("cgroup.procs").display().to_string();
-        ["sh", "-c", r#"echo $$ >"$0" && exec "$@""#, &processes].map(str::to_owned)
+        prefix(&self.folder)
     }
 
     fn create(controller: &str) -> anyhow::Result<Self> {
@@ -69,7 +94,7 @@ impl ControlGroup {
     }
 
     fn create_in(parent: &Path) -> anyhow::Result<Self> {
-        let folder = parent.join(format!("trilith-e2e-{:08x}", rand::random::<u32>()));
+        let folder = parent.join(format!("trilith-pod-{:08x}", rand::random::<u32>()));
         fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(Self { folder })
     }
@@ -94,4 +119,19 @@ impl Drop for ControlGroup {
             eprintln!("cannot remove {}: {error}", self.folder.display());
         }
     }
+}
+
+/// Limits a device in version 1; 0: it has no limit. The limit outlasts its use, so it must be removed.
+pub(crate) fn set_root_limit(number: &str, bytes_per_second: u64) -> anyhow::Result<()> {
+    for direction in ["read", "write"] {
+        let file = Path::new(ROOT).join(format!("blkio/blkio.throttle.{direction}_bps_device"));
+        fs::write(&file, format!("{number} {bytes_per_second}"))
+            .with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    Ok(())
+}
+
+fn prefix(group: &Path) -> [String; 4] {
+    let processes = group.join("cgroup.procs").display().to_string();
+    ["sh", "-c", r#"echo $$ >"$0" && exec "$@""#, &processes].map(str::to_owned)
 }
