@@ -170,7 +170,7 @@ macro_rules! settings {
                 Live snapshot_bytes_per_second: Rate = "200MiB";
                 /// Who balances the cluster. auto: it splits, merges and moves partitions by itself. manual: it
                 /// splits and merges them, and `trilith rebalance --apply` or the operator starts the moves.
-                /// off: it splits only partitions above 8 GiB, and merges only quiet ones.
+                /// off: it splits only partitions that are too large, and merges only quiet ones.
                 Live rebalance: RebalanceMode = "auto";
                 /// The time between two scrubs. A scrub verifies the files of all nodes, and compares all
                 /// replicas.

@@ -28,6 +28,6 @@ pub use id::{ClusterId, Epoch, NodeId, PartitionId, ReplicaId, Revision, TableId
 pub use load::{LOAD_WINDOW_MS, Loads, ProcessorTime, Rate};
 pub use map::{Node, NodeState, Partition, PartitionMap, Replica, Role, Table, Transactions};
 pub use moves::{Leaders, Move, Policy, apply, describe};
-pub use planner::{Cluster, MAX_PARTITION_BYTES, NotEnoughNodes, Plan, Rebalancer, place_table, plan};
+pub use planner::{Cluster, NotEnoughNodes, Plan, Rebalancer, place_table, plan};
 pub use prefix::after_prefix;
 pub use slot::Slot;

@@ -72,6 +72,8 @@ pub struct Policy {
     pub full: BTreeSet<NodeId>,
     /// The known sizes of partitions.
     pub bytes: BTreeMap<PartitionId, u64>,
+    /// The median size of the disks, if any is known.
+    pub disk_bytes: Option<u64>,
     /// Partitions whose replicas and leaders get only required moves.
     pub pinned: BTreeSet<PartitionId>,
 }
@@ -84,6 +86,7 @@ impl Default for Policy {
             unreachable: BTreeSet::new(),
             full: BTreeSet::new(),
             bytes: BTreeMap::new(),
+            disk_bytes: None,
             pinned: BTreeSet::new(),
         }
     }

@@ -43,7 +43,6 @@ pub(crate) mod test_cluster;
 #[cfg(test)]
 mod tests;
 
-pub use by_size::MAX_PARTITION_BYTES;
 pub use new_table::{NotEnoughNodes, place_table};
 pub use rebalancer::{Cluster, Merge, Plan, Rebalancer, Split};
 

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::by_size::MAX_PARTITION_BYTES;
+use super::by_size::max_partition_bytes;
 use super::cost_model::CostModel;
 use super::draft::{Draft, DraftPartition, divide};
 use super::rebalancer::Cluster;
@@ -88,7 +88,7 @@ pub(super) fn balance_load<'a>(
         .map(|node| (model.capacity[node] / smallest).round().min(MAX_RELATIVE_CAPACITY) as usize)
         .collect();
     for (table, limits) in saturating_tables(cluster, current, model) {
-        for partitions in divisions(current.table(table), cluster.loads, limits, &capacities) {
+        for partitions in divisions(current.table(table), cluster, limits, &capacities) {
             consider(place(current.with_table(table, partitions), model));
         }
     }
@@ -168,11 +168,13 @@ fn saturating_tables<'a>(
 /// smallest one.
 fn divisions(
     old: &[DraftPartition],
-    loads: &Loads,
+    cluster: &Cluster<'_>,
     limits: &RangeInclusive<usize>,
     capacities: &[usize],
 ) -> Vec<Vec<DraftPartition>> {
     let (Some(first), Some(last)) = (old.first(), old.last()) else { return Vec::new() };
+    let loads = cluster.loads;
+    let max_bytes = max_partition_bytes(cluster.policy);
     let whole = BucketRange { first: first.buckets.first, last: last.buckets.last };
     let work = |range| CostModel::leader_work(loads.of_range(first.table, range));
     let total = work(whole);
@@ -198,8 +200,7 @@ fn divisions(
             let is_old = |new: &DraftPartition| {
                 old.iter().any(|old| old.buckets.overlap(new.buckets) == new.buckets.count())
             };
-            let fits =
-                new.iter().all(|new| (new.has_room && new.bytes <= MAX_PARTITION_BYTES / 2) || is_old(new));
+            let fits = new.iter().all(|new| (new.has_room && new.bytes <= max_bytes / 2) || is_old(new));
             if fits && limits.contains(&new.len()) && limits.contains(&at_most) && tried.insert(starts) {
                 found.push(new);
             }

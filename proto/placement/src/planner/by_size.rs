@@ -9,16 +9,24 @@ use super::rebalancer::{Cluster, Plan, Split};
 use super::search::{Goal, Steps, Weight, even_out, weigh};
 use crate::bucket::Bucket;
 use crate::id::TableId;
-use crate::moves::{LARGE_PARTITION_BYTES, large_bytes};
+use crate::moves::{LARGE_PARTITION_BYTES, Policy, large_bytes};
 
-/// A larger partition is split. A replica is copied as a whole, which takes about a minute for this size.
-pub const MAX_PARTITION_BYTES: u64 = 8 << 30;
+/// A replica is copied as a whole, which takes about a minute for this size.
+const MAX_PARTITION_BYTES: u64 = 8 << 30;
+/// With a partition of this part of a disk, a snapshot fits beside the old state while the disk is 75 % full.
+const PARTITIONS_ON_DISK: u64 = 8;
 /// No smaller part is split off for its size.
 pub(super) const MIN_PART_BYTES: u64 = 2 * LARGE_PARTITION_BYTES;
 /// Differences below this fraction of the mean cause no change. Compactions change sizes all the time.
 const TOLERANCE: f64 = 0.1;
 /// Splits give each node at most about this number of equal replicas.
 const MAX_PARTS_PER_NODE: u32 = 4;
+
+/// A larger partition is split.
+pub(super) fn max_partition_bytes(policy: &Policy) -> u64 {
+    let of_disk = policy.disk_bytes.map_or(u64::MAX, |disk| disk / PARTITIONS_ON_DISK);
+    of_disk.clamp(2 * MIN_PART_BYTES, MAX_PARTITION_BYTES)
+}
 
 /// The most even layout, with the fewest splits that reach it.
 pub(super) fn even_layout<'a>(cluster: &Cluster<'_>, current: &Draft<'a>) -> Draft<'a> {

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::by_size::{MAX_PARTITION_BYTES, MIN_PART_BYTES};
+use super::by_size::{MIN_PART_BYTES, max_partition_bytes};
 use super::cost_model::CostModel;
 use super::draft::{Draft, DraftPartition};
 use super::nodes::Nodes;
@@ -225,6 +225,7 @@ impl Rebalancer {
             let since_ms = self.quiet_since_ms.get(&partition.origin);
             !partition.is_fixed && since_ms.is_some_and(|since_ms| now_ms >= since_ms + QUIET_BEFORE_MERGE_MS)
         };
+        let max_merged_bytes = MAX_MERGED_BYTES.min(max_partition_bytes(cluster.policy) / 2);
         let merge = |(table, limits): (&TableId, &RangeInclusive<usize>)| {
             let partitions =
                 Some(current.table(*table)).filter(|partitions| partitions.len() > *limits.start())?;
@@ -233,7 +234,7 @@ impl Rebalancer {
                 |(lower, upper)| {
                     let apart = upper.replicas.iter().filter(|node| !lower.replicas.contains(node)).count();
                     let bytes = lower.bytes + upper.bytes;
-                    let most = if apart == 0 { MAX_MERGED_BYTES } else { MIN_PART_BYTES };
+                    let most = if apart == 0 { max_merged_bytes } else { MIN_PART_BYTES };
                     (bytes <= most).then_some((
                         apart,
                         bytes,
@@ -273,8 +274,10 @@ fn oversized(cluster: &Cluster<'_>, current: &Draft<'_>) -> Vec<Split> {
     let mut splits = Vec::new();
     for (table, limits) in cluster.limits {
         let partitions = current.table(*table);
-        let mut large: Vec<_> =
-            partitions.iter().filter(|partition| partition.bytes > MAX_PARTITION_BYTES).collect();
+        let mut large: Vec<_> = partitions
+            .iter()
+            .filter(|partition| partition.bytes > max_partition_bytes(cluster.policy))
+            .collect();
         large.retain(|partition| partition.buckets.count() > 1 && partition.has_room && !partition.is_fixed);
         large.sort_by_key(|partition| std::cmp::Reverse(partition.bytes));
         splits.extend(large.iter().take(limits.end().saturating_sub(partitions.len())).map(|partition| {

@@ -76,6 +76,7 @@ pub fn policy(state: &MetaState, observed: &ObservedReports<'_>) -> Policy {
         unreachable: map.nodes.keys().filter(|node| !alive.contains(node)).copied().collect(),
         full: disks::nodes_without_room(observed.reports, &alive),
         bytes: partition_bytes(map, observed, |group| group.approximate_bytes),
+        disk_bytes: disks::median_disk_bytes(observed.reports, &alive),
         pinned: restored.map(|partition| partition.id).chain(damaged).collect(),
         ..Policy::default()
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use placement::{MAX_PARTITION_BYTES, PartitionId, TableId, TableName, Transactions};
+use placement::{PartitionId, TableId, TableName, Transactions};
 use proto::v1::problem::Kind;
 use proto::v1::{self, NodeLoad, TableOptions};
 
@@ -14,9 +14,9 @@ use super::rejection::Rejection;
 use super::reports::ObservedReports;
 use super::state::MetaState;
 
-/// A partition may take this part of a node's usable disk space. The rest is needed for compactions,
-/// snapshots and other tables.
-const MAX_DISK_PERCENT: u64 = 50;
+/// A table works up to this part of a disk. The rest is needed for the log, for compactions, and for the overwritten
+/// values that they have not removed yet.
+const MAX_DISK_PERCENT: u64 = 75;
 
 impl MetaState {
     /// Checks the option of a table after a change. `limits` are its new minimum and maximum number of
@@ -86,10 +86,10 @@ pub(super) fn symptoms(state: &MetaState, observed: &ObservedReports<'_>) -> Vec
 
 /// The size above which a partition is too large for a node.
 fn max_bytes(load: NodeLoad) -> u64 {
-    match load.disk_total_bytes.saturating_sub(load.disk_reserved_bytes) {
+    match load.disk_total_bytes {
         // The size of the disk is unknown.
-        0 => MAX_PARTITION_BYTES,
-        usable => MAX_PARTITION_BYTES.min(usable / 100 * MAX_DISK_PERCENT),
+        0 => u64::MAX,
+        total => total / 100 * MAX_DISK_PERCENT,
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_cannot_be_split_is_too_large_for_its_partition_or_its_disk() {
+    fn a_table_that_cannot_be_split_is_too_large_only_for_its_disk() {
         const GIB: u64 = 1 << 30;
         let is_too_large = |transactions, approximate_bytes, disk_total_bytes| {
             let mut state = cluster(1);
@@ -183,9 +183,9 @@ mod tests {
                 ObservedReports { reports: &reports, now_ms: 0, alive_within_ms: 3_000, max_lag: 10 };
             !symptoms(&state, &observed).is_empty()
         };
-        assert!(!is_too_large(AnyKeys, 7 * GIB, 100 * GIB));
-        assert!(is_too_large(AnyKeys, 9 * GIB, 100 * GIB));
-        assert!(is_too_large(AnyKeys, 6 * GIB, 10 * GIB));
+        assert!(!is_too_large(AnyKeys, 70 * GIB, 100 * GIB));
+        assert!(!is_too_large(AnyKeys, 7 * GIB, 10 * GIB));
+        assert!(is_too_large(AnyKeys, 8 * GIB, 10 * GIB));
         assert!(!is_too_large(OneSlot, 9 * GIB, 10 * GIB));
     }
 }

@@ -180,6 +180,19 @@ fn without_resharding_only_oversized_partitions_are_split() {
     world.bytes.insert(table, vec![20 * GIB / 64; BUCKETS]);
     world.run(HOUR);
     assert_eq!(world.partitions(table), [16; 4]);
+    world.cluster.policy.disk_bytes = Some(24 * GIB);
+    world.run(HOUR);
+    assert_eq!(world.partitions(table), [8; 8], "a partition takes at most an eighth of a disk");
+}
+
+#[test]
+fn a_quiet_table_on_small_disks_stays_split() {
+    let mut world = World::new(&[""; 3]);
+    world.cluster.policy.disk_bytes = Some(4 * GIB);
+    let table = world.add_table(1, GIB * 3 / 4, Rate::default());
+    world.run(60);
+    assert_eq!(world.partitions(table), [32; 2]);
+    assert_nothing_changes(&mut world, 2 * HOUR);
 }
 
 #[test]

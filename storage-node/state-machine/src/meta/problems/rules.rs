@@ -171,9 +171,9 @@ pub const RULES: [Rule; 31] = [
     Rule {
         kind: Kind::TableTooLarge,
         severities: &[(MINUTE, Severity::Warning)],
-        one: "table NAME has outgrown one partition, but transactions over any keys prevent a split",
-        several: "tables have outgrown one partition, but transactions over any keys prevent splits",
-        advice: "Give keys a {tag}, then run `trilith table alter NAME --transactions one-slot`.",
+        one: "table NAME fills three quarters of a disk, and transactions over any keys prevent a split",
+        several: "tables fill three quarters of a disk, and transactions over any keys prevent splits",
+        advice: "Enlarge the disks, or run `trilith table alter NAME --transactions one-slot`.",
     },
     Rule {
         kind: Kind::BackupFailed,
