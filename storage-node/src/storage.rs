@@ -9,7 +9,9 @@ pub mod disk;
 mod errors;
 mod files;
 mod large_values;
+mod level0;
 mod options;
+pub mod prefetch;
 mod read_cache;
 pub mod rocks;
 

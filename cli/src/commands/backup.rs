@@ -104,7 +104,7 @@ pub struct Source {
     pub cluster: Option<uuid::Uuid>,
 }
 
-/// Print the items of a table in a backup as JSON lines, bucket by bucket. Needs no cluster.
+/// Print the items of a table in a backup as JSON lines. Needs no cluster.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Read {

@@ -76,6 +76,8 @@ pub enum Bug {
     PopWithoutClient,
     /// An incremental backup ends within a transaction over several buckets.
     IncrementWithinEntry,
+    /// A prefetch puts a value into the cache although it was overwritten during the read.
+    PrefetchOfOldValue,
 }
 
 /// Records that a disk reports as synced although they are not.

@@ -49,7 +49,7 @@ impl Disk {
         Self {
             log: Mutex::new(Arc::new(LogDisk::new(MemoryEngine::default(), bug))),
             has_damaged_log: AtomicBool::new(false),
-            state: Mutex::new(StateDisk::new(&quarantined)),
+            state: Mutex::new(StateDisk::new(&quarantined, bug)),
             quarantined,
             latency_ms: Arc::new(AtomicU64::new(1)),
             bug,
@@ -158,7 +158,7 @@ impl Storage for Disk {
     }
 
     fn set_state_aside(&self, _node: &Node, to: &Path) -> io::Result<()> {
-        let state = std::mem::replace(&mut *self.state.lock(), StateDisk::new(&self.quarantined));
+        let state = std::mem::replace(&mut *self.state.lock(), StateDisk::new(&self.quarantined, self.bug));
         self.quarantined.lock().insert(to.to_owned(), state);
         std::fs::create_dir_all(to)
     }

@@ -37,6 +37,7 @@ use trace::Trace;
 
 mod assertions;
 mod backup_store;
+mod block_cache;
 mod bugs;
 mod checks;
 mod clients;

@@ -18,6 +18,9 @@ use state_machine::memory::MemoryState;
 use storage_node::storage::damage::Damage;
 use storage_node::storage::{StateFile, StateFiles};
 
+use crate::block_cache::BlockCache;
+use crate::bugs::Bug;
+
 /// The states that were set aside, by their folders.
 pub type QuarantinedStates = Arc<Mutex<BTreeMap<PathBuf, Arc<StateDisk>>>>;
 
@@ -28,6 +31,8 @@ pub struct StateDisk {
     pub memory: Arc<MemoryState>,
     faults: Arc<Mutex<Faults>>,
     quarantined: QuarantinedStates,
+    /// None: the disk is fast.
+    block_cache: Option<Mutex<BlockCache>>,
 }
 
 #[derive(Debug, Default)]
@@ -76,8 +81,9 @@ impl Faults {
 
 impl StateDisk {
     /// An empty state. Its checkpoints are added to `kept`.
-    pub fn new(quarantined: &QuarantinedStates) -> Arc<Self> {
-        Arc::new(Self { quarantined: Arc::clone(quarantined), ..Self::default() })
+    pub fn new(quarantined: &QuarantinedStates, bug: Option<Bug>) -> Arc<Self> {
+        let block_cache = BlockCache::of_new_disk(bug).map(Mutex::new);
+        Arc::new(Self { quarantined: Arc::clone(quarantined), block_cache, ..Self::default() })
     }
 
     /// Opens the state for a node.
@@ -150,7 +156,9 @@ impl StateFiles for StateDisk {
 impl StateView for StateDisk {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
         self.faults.lock().get(key)?;
-        self.memory.get(key)
+        let found = self.memory.get(key)?;
+        self.block_cache.iter().for_each(|cache| cache.lock().load(key, found.clone()));
+        Ok(found)
     }
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
@@ -162,7 +170,18 @@ impl StateView for StateDisk {
 impl StateEngine for StateDisk {
     fn write(&self, changes: Changes) -> StateResult<()> {
         self.faults.lock().write()?;
+        self.block_cache.iter().for_each(|cache| cache.lock().invalidate(&changes));
         self.memory.write(changes)
+    }
+
+    fn has_slow_reads(&self) -> bool {
+        self.block_cache.is_some()
+    }
+
+    fn try_get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        let Some(cache) = &self.block_cache else { return self.get(key) };
+        self.faults.lock().get(key)?;
+        cache.lock().try_get(key, self.memory.get(key)?)
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {

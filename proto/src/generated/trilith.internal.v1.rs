@@ -82,6 +82,9 @@ pub struct BackupFile {
     /// The time of the partition's last entry. After a set-back, other writes can have the same revision.
     #[prost(uint64, tag = "12")]
     pub changed_ms: u64,
+    /// The items of all buckets are in one order, and the footer lists them under the first bucket.
+    #[prost(bool, tag = "13")]
+    pub single_order: bool,
 }
 /// The end of such a file.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1894,6 +1897,9 @@ pub struct SnapshotOffer {
     /// The snapshot could not be created, so its admission can be released.
     #[prost(bool, tag = "2")]
     pub withdrawn: bool,
+    /// As in SnapshotHead.
+    #[prost(uint64, tag = "3")]
+    pub transfer: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOfferResponse {
@@ -1901,6 +1907,9 @@ pub struct SnapshotOfferResponse {
     /// while, unless the offer is repeated.
     #[prost(string, tag = "1")]
     pub rejection: ::prost::alloc::string::String,
+    /// The complete files that the receiver has kept from an interrupted attempt of this transfer.
+    #[prost(uint32, tag = "2")]
+    pub kept_files: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PipelineEnd {
@@ -2371,6 +2380,12 @@ pub struct SnapshotHead {
     pub descriptor: ::core::option::Option<Descriptor>,
     #[prost(uint64, tag = "9")]
     pub bytes: u64,
+    /// A random id. All attempts to send one pinned state have the same.
+    #[prost(uint64, tag = "10")]
+    pub transfer: u64,
+    /// The attempt continues after this many files.
+    #[prost(uint32, tag = "11")]
+    pub kept_files: u32,
 }
 /// What a snapshot must contain to replace the damaged state of a replica.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

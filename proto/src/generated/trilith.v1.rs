@@ -1376,7 +1376,7 @@ pub mod problem {
         StorageQuotaExceeded = 32,
         /// Tables reject operations, because clients exceed their quota of operations per second.
         RateQuotaExceeded = 33,
-        /// Tables have outgrown one partition, but are not split, because they allow transactions over any keys.
+        /// Tables fill three quarters of a disk, but are not split, because they allow transactions over any keys.
         TableTooLarge = 34,
         /// Nodes cannot connect directly to other nodes that run.
         BrokenLink = 35,

@@ -20,10 +20,8 @@ use crate::{BackupError, Store, block, damage};
 const BLOCK_BYTES: usize = 1 << 20;
 /// The maximum number of items in a block: an item has more than one byte.
 const MAX_BLOCK_ITEMS: usize = BLOCK_BYTES;
-/// The unfinished blocks of all buckets have at most this size. Beyond it, the largest one ends early.
-const MAX_OPEN_BYTES: usize = 8 << 20;
 /// The maximum size of a footer. Each block takes about 20 bytes.
-const MAX_FOOTER_BYTES: usize = 16 << 20;
+const MAX_FOOTER_BYTES: usize = 64 << 20;
 /// Further blocks are read at the same time, up to this size and number.
 const READ_BYTES: u64 = 4 << 20;
 const MAX_CONCURRENT_READS: usize = 8;
@@ -39,15 +37,14 @@ pub struct DataFileEncoder {
     /// The number of complete blocks.
     blocks: u64,
     buckets: Vec<OpenBucket>,
-    /// The size of their unfinished blocks.
-    open_bytes: usize,
+    /// The items of the unfinished block, and the position of their bucket.
+    block: Vec<u8>,
+    current: usize,
 }
 
 #[derive(Default)]
 struct OpenBucket {
     entry: BackupBucket,
-    /// The items of the unfinished block.
-    block: Vec<u8>,
     digest: Sha256,
 }
 
@@ -66,7 +63,8 @@ impl DataFileEncoder {
             taken: 0,
             blocks: 0,
             buckets,
-            open_bytes: 0,
+            block: Vec::new(),
+            current: 0,
         }
     }
 
@@ -74,19 +72,18 @@ impl DataFileEncoder {
     /// order. `ttl_ms` is ignored.
     pub fn add(&mut self, bucket: u16, item: &Item) {
         let index = usize::from(bucket) - self.file.first_bucket as usize;
-        let OpenBucket { entry, block, .. } = &mut self.buckets[index];
-        self.open_bytes -= block.len();
-        encode_item(item, block);
-        self.open_bytes += block.len();
+        if index != self.current {
+            self.end_block();
+            self.current = index;
+        }
+        encode_item(item, &mut self.block);
+        let entry = &mut self.buckets[index].entry;
         match item.backup_tree_node_number() {
             Some(_) => entry.tree_nodes += 1,
             None => entry.items += 1,
         }
-        if block.len() >= BLOCK_BYTES {
-            self.end_block(index);
-        } else if self.open_bytes > MAX_OPEN_BYTES {
-            let largest = (0..self.buckets.len()).max_by_key(|index| self.buckets[*index].block.len());
-            self.end_block(largest.unwrap_or(index));
+        if self.block.len() >= BLOCK_BYTES {
+            self.end_block();
         }
     }
 
@@ -98,7 +95,7 @@ impl DataFileEncoder {
 
     /// Completes the file. Returns its last bytes and its entry for the manifest.
     pub fn finish(mut self) -> (Bytes, BackupFile) {
-        (0..self.buckets.len()).for_each(|index| self.end_block(index));
+        self.end_block();
         let complete = |open: OpenBucket| BackupBucket {
             sha256: Bytes::copy_from_slice(&open.digest.finalize()),
             ..open.entry
@@ -115,18 +112,17 @@ impl DataFileEncoder {
         (self.take(), BackupFile { bytes, footer_sha256, ..self.file })
     }
 
-    fn end_block(&mut self, index: usize) {
-        let items = std::mem::take(&mut self.buckets[index].block);
+    fn end_block(&mut self) {
+        let items = std::mem::take(&mut self.block);
         if items.is_empty() {
             return;
         }
         let offset = self.position();
         block::encode(&self.cipher, self.blocks, &items, &mut self.encoded);
         let block = BackupBlock { number: self.blocks, offset, bytes: self.position() - offset };
-        self.buckets[index].entry.blocks.push(block);
-        self.buckets[index].digest.update(&items);
+        self.buckets[self.current].entry.blocks.push(block);
+        self.buckets[self.current].digest.update(&items);
         self.blocks += 1;
-        self.open_bytes -= items.len();
     }
 
     /// The number of encoded bytes since the beginning of the file.
@@ -231,11 +227,46 @@ impl BucketReader {
         items.map_err(|error| located(error, &self.file.file, Some(self.bucket.bucket)))
     }
 
+    /// The number of blocks before the next one, and that of all blocks of the bucket.
+    pub fn progress(&self) -> (u64, u64) {
+        (self.next_block as u64, self.bucket.blocks.len() as u64)
+    }
+
+    /// The last block that begins at or before a position. In a single order, a bucket is the whole table.
+    async fn block_of(&self, position: (&[u8], u64)) -> Result<usize, BackupError> {
+        let mut candidates = 0..self.bucket.blocks.len();
+        while candidates.len() > 1 {
+            let middle = candidates.start + candidates.len() / 2;
+            let block = &self.bucket.blocks[middle];
+            let encoded =
+                self.file.store.read(&self.file.file.path, block.offset..block.offset + block.bytes).await?;
+            let items = self.items_of(self.decode(block, encoded)?)?;
+            match items.first().is_some_and(|first| first.backup_position() <= position) {
+                true => candidates.start = middle,
+                false => candidates.end = middle,
+            }
+        }
+        Ok(candidates.start)
+    }
+
+    fn decode(&self, block: &BackupBlock, encoded: Bytes) -> Result<Bytes, BackupError> {
+        block::decode(&self.file.cipher, block.number, encoded).map_err(|error| error.of(self.object()))
+    }
+
+    fn items_of(&self, plain: Bytes) -> Result<Vec<Item>, BackupError> {
+        decode_items(plain).ok_or_else(|| self.damaged("a block has invalid items"))
+    }
+
     async fn next_items(&mut self) -> Result<Option<Vec<Item>>, BackupError> {
+        if let Some((key, number)) =
+            self.after.as_ref().filter(|_| self.next_block == 0 && self.fetched.is_empty())
+        {
+            self.next_block = self.block_of((key, *number)).await?;
+        }
         loop {
             let Some(plain) = self.next_block().await? else { return self.check_totals().map(|()| None) };
             self.digest.update(&plain);
-            let mut items = decode_items(plain).ok_or_else(|| self.damaged("a block has invalid items"))?;
+            let mut items = self.items_of(plain)?;
             self.items += items.len() as u64;
             if let Some((key, number)) = &self.after {
                 items.retain(|item| item.backup_position() > (&key[..], *number));
@@ -263,8 +294,7 @@ impl BucketReader {
             self.fetched = try_join_all(reads).await?.into();
         }
         let Some((block, encoded)) = rest.first().zip(self.fetched.front()) else { return Ok(None) };
-        let plain = block::decode(&self.file.cipher, block.number, encoded.clone())
-            .map_err(|error| error.of(self.object()))?;
+        let plain = self.decode(block, encoded.clone())?;
         self.fetched.pop_front();
         self.next_block += 1;
         Ok(Some(plain))

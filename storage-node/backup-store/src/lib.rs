@@ -21,7 +21,7 @@
 //!
 //! Integers are big-endian. The blocks of a data file have items of one bucket each, as length-delimited
 //! [`proto::v1::Item`] messages in key order, up to about 1 MiB before compression. The footer lists the
-//! blocks of each bucket, because those of a table with a single order are mixed. A block is compressed with
+//! blocks of each bucket. A table with a single order has all items under its first bucket. A block is compressed with
 //! LZ4 unless that would make it larger. The tree nodes of a collection follow its item, also across blocks: see
 //! [`proto::v1::Item::backup_tree_node`].
 //!

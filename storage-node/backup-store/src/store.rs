@@ -21,6 +21,8 @@ mod connect;
 
 /// The size of the parts in which a large file is uploaded.
 const PART_BYTES: usize = 8 << 20;
+/// S3 allows 10,000 parts, and a file can be much larger than its data was on the disk.
+const MAX_EXPECTED_PARTS: u64 = 4_000;
 /// While these parts are sent, the next one is filled.
 const PARTS_IN_FLIGHT: usize = 2;
 
@@ -177,7 +179,13 @@ impl Store {
 
     /// Starts to write a file. It does not exist until [`Upload::finish`]. Uses at most 24 MiB.
     pub fn upload(&self, path: &str) -> Upload {
-        let writer = BufWriter::with_capacity(Arc::clone(&self.objects), self.location(path), PART_BYTES);
+        self.upload_of_size(path, 0)
+    }
+
+    /// The same for a file of about this size. Above 31 GiB, it needs more memory: 0.75 MiB for each GiB.
+    pub fn upload_of_size(&self, path: &str, bytes: u64) -> Upload {
+        let part_bytes = PART_BYTES.max((bytes / MAX_EXPECTED_PARTS) as usize);
+        let writer = BufWriter::with_capacity(Arc::clone(&self.objects), self.location(path), part_bytes);
         let writer = writer.with_max_concurrency(PARTS_IN_FLIGHT);
         Upload { path: self.name(path), writer: Some(writer) }
     }

@@ -84,26 +84,6 @@ async fn read(catalog: &Catalog, file: &BackupFile, after: Option<&Bytes>) -> Re
 }
 
 #[tokio::test]
-async fn buckets_may_take_turns_with_bounded_memory() {
-    let (_, catalog) = in_memory();
-    let file = BackupFile { path: "mixed".to_owned(), last_bucket: 63, ..BackupFile::default() };
-    let mut upload = catalog.store().upload(&file.path);
-    let mut encoder = DataFileEncoder::new(catalog.store(), file);
-    let value = Bytes::from(vec![1; 16 << 10]);
-    let mut items: Items = (0..1_000)
-        .map(|number| (number % 64, item(&format!("{number:03}"), value.clone(), ContentKind::Bytes)))
-        .collect();
-    items.iter().for_each(|(bucket, item)| encoder.add(*bucket, item));
-    let early = encoder.take();
-    let (end, file) = encoder.finish();
-    assert!(early.len() > end.len() / 2, "no bucket has a full block, but half of the items must be written");
-    upload.write([early, end].concat().into()).await.unwrap();
-    upload.finish().await.unwrap();
-    items.sort_by_key(|(bucket, _)| *bucket);
-    assert!(read(&catalog, &file, None).await.unwrap() == items);
-}
-
-#[tokio::test]
 async fn a_missing_or_changed_item_is_a_difference() {
     let (_, catalog) = in_memory();
     let file = write(&catalog, "one", &samples()).await;
@@ -182,6 +162,20 @@ fn any_item() -> impl Strategy<Value = Item> {
     (value, any::<u64>(), 0..3_i32, any::<Option<u64>>()).prop_map(|(value, version, content, deadline)| {
         Item { value: value.into(), version, content, expires_at_ms: deadline, ..Item::default() }
     })
+}
+
+#[tokio::test]
+async fn a_reader_continues_at_the_block_of_its_position() {
+    let catalog = catalog(Store::with_objects(Arc::new(InMemory::new())));
+    let item =
+        |key: u8| Item { key: vec![key].into(), value: vec![key; 600 << 10].into(), ..Item::default() };
+    let items: Items = (0..14).map(|key| (0, item(key))).collect();
+    let file = write(&catalog, "one", &items).await;
+    let reader = DataFileReader::open(catalog.store(), &file).await.unwrap();
+    assert_eq!(reader.buckets()[0].blocks.len(), 7);
+    for (position, (_, last)) in items.iter().enumerate() {
+        assert!(read(&catalog, &file, Some(&last.key)).await.unwrap() == items[position + 1..]);
+    }
 }
 
 proptest! {

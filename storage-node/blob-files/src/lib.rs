@@ -1,10 +1,13 @@
 //! What the Rust bindings of RocksDB lack for blob files: their list, the size of the blobs in a key range, and
-//! the verification of a file. They also lack one option of flushes. The tests are those of the state database.
+//! the verification of a file. They also lack an option of flushes, and one of compactions. The tests are those of
+//! the state database.
 
+mod deletions;
 mod flush;
 mod sizes;
 mod verify;
 
+pub use deletions::{compact_on_deletion, set_compact_on_deletion_in_level0};
 pub use flush::flush_allowing_write_stall;
 pub use sizes::{list, record_sizes, sizes};
 pub use verify::verify;

@@ -5,23 +5,9 @@
 #include <memory>
 #include <string>
 
-#include "rocksdb/c.h"
-#include "rocksdb/db.h"
+#include "handles.h"
 #include "rocksdb/metadata.h"
 #include "rocksdb/table_properties.h"
-
-using namespace ROCKSDB_NAMESPACE;
-
-extern "C" {
-
-// RocksDB defines these in db/c.cc. The build script checks that the definitions are the same.
-struct rocksdb_t {
-  DB* rep;
-};
-struct rocksdb_options_t {
-  Options rep;
-};
-}
 
 namespace {
 

@@ -3,11 +3,14 @@
 use bytes::Bytes;
 use placement::{Bucket, BucketRange};
 use proto::v1::Item;
-use state_machine::engine::{StateError, StateResult, StateView};
+use state_machine::engine::{StateError, StateResult, StateView, UncachedView};
 use state_machine::item::StoredItem;
 use state_machine::keys;
 use state_machine::partition::ordered_keys::OrderedKeys;
 use state_machine::partition::{Descriptor, ItemOrder};
+
+/// The tree nodes of a smaller collection share their blocks with those of the next ones, so they are cached.
+const MIN_UNCACHED_TREE_NODES: u64 = 64;
 
 /// Reads the items and tree nodes of some buckets in key order. It can stop in the middle of a collection.
 pub(super) struct BucketScan {
@@ -19,7 +22,7 @@ pub(super) struct BucketScan {
 }
 
 impl BucketScan {
-    pub fn of_bucket(owned: Descriptor, bucket: Bucket) -> Self {
+    fn of_bucket(owned: Descriptor, bucket: Bucket) -> Self {
         Self::new(Descriptor { buckets: BucketRange { first: bucket, last: bucket }, ..owned })
     }
 
@@ -31,8 +34,14 @@ impl BucketScan {
         }
     }
 
-    fn new(part: Descriptor) -> Self {
+    /// Reads the items of all its buckets in one order.
+    pub fn new(part: Descriptor) -> Self {
         Self { part, next_key: Bytes::new(), next_tree_node: 0 }
+    }
+
+    /// The bucket under which a backup has these items.
+    pub fn first_bucket(&self) -> Bucket {
+        self.part.buckets.first
     }
 
     /// Visits the next items and tree nodes until `bytes_left` is used up. Returns whether there are more. The
@@ -41,11 +50,12 @@ impl BucketScan {
         &mut self,
         view: &dyn StateView,
         bytes_left: &mut usize,
-        mut visit: impl FnMut(Bucket, &Item),
+        mut visit: impl FnMut(&Item),
     ) -> StateResult<bool> {
         let table = self.part.table;
         let damaged = |why: String| StateError::Damaged { what: format!("an item of table {table}"), why };
-        let mut items = OrderedKeys::items(view, &self.part, [&self.next_key, &[]], false, u64::MAX);
+        let uncached = &UncachedView(view);
+        let mut items = OrderedKeys::items(uncached, &self.part, [&self.next_key, &[]], false, u64::MAX);
         while let Some((record, value)) = items.next()? {
             let key = Bytes::copy_from_slice(keys::user_key(record));
             self.next_key = key.clone();
@@ -63,7 +73,7 @@ impl BucketScan {
             let tree_node_count = item.tree_node_count();
             if self.next_tree_node == 0 {
                 *bytes_left = bytes_left.saturating_sub(record.len() + value.len());
-                visit(bucket, &item.into_raw_item(key.clone(), 0));
+                visit(&item.into_raw_item(key.clone(), 0));
             }
             if tree_node_count > 0 {
                 let rest = keys::tree_nodes_between(
@@ -73,6 +83,7 @@ impl BucketScan {
                     self.next_tree_node.saturating_sub(1),
                     tree_node_count,
                 );
+                let view = if tree_node_count < MIN_UNCACHED_TREE_NODES { view } else { uncached };
                 let mut tree_nodes = view.iterate(&rest, false)?;
                 while let Some((record, content)) = tree_nodes.current() {
                     let (_, number) = keys::parse_tree_node(record)
@@ -83,10 +94,7 @@ impl BucketScan {
                         return Ok(true);
                     }
                     *bytes_left = bytes_left.saturating_sub(record.len() + content.len());
-                    visit(
-                        bucket,
-                        &Item::backup_tree_node(key.clone(), number, Bytes::copy_from_slice(content)),
-                    );
+                    visit(&Item::backup_tree_node(key.clone(), number, Bytes::copy_from_slice(content)));
                     tree_nodes.advance()?;
                 }
             }
@@ -127,7 +135,7 @@ mod tests {
             let mut has_more = true;
             while has_more {
                 let mut bytes_left = step_bytes;
-                has_more = scan.read(&*state, &mut bytes_left, |_, item| found.push(item.clone())).unwrap();
+                has_more = scan.read(&*state, &mut bytes_left, |item| found.push(item.clone())).unwrap();
             }
             let expected = [("", 0), ("", 1), ("", 3), ("aa", 0), ("aa", 1), ("aa", 2), ("b", 0)];
             let expected = expected.map(|(key, number)| (key.as_bytes(), number));

@@ -3,8 +3,8 @@
 //! ```text
 //!     memory ─┬─ 10 %  everything without a limit of its own: code, threads, idle connections
 //!             ├─ 11 %  replicas, with their compiled schemas and client sessions
-//!             ├─ 16 %  memtables of the state, four
-//!             ├─  8 %  memtables of the log, four
+//!             ├─ 12 %  memtables of the state, four
+//!             ├─ 12 %  buffers of the log, four: a flush of the state has the size of nearly one
 //!             ├─  3 %  Raft entry cache
 //!             ├─  5 %  pending writes
 //!             ├─ 10 %  requests and responses
@@ -115,8 +115,8 @@ impl MemoryBudget {
         let least_requests = ByteSize::mib((memory.0 >> 20) / 8).clamp(SMALL_REQUEST_MEMORY, REQUEST_MEMORY);
         let mut parts = Self {
             block_cache: ByteSize(0),
-            write_buffer: percentage(4, MIN_MEMTABLE, Self::DEFAULT.write_buffer),
-            log_buffer: percentage(2, MIN_MEMTABLE, Self::DEFAULT.log_buffer),
+            write_buffer: percentage(3, MIN_MEMTABLE, Self::DEFAULT.write_buffer),
+            log_buffer: percentage(3, MIN_MEMTABLE, Self::DEFAULT.log_buffer),
             raft_entry_cache: percentage(3, ByteSize(0), Self::DEFAULT.raft_entry_cache),
             pending_writes: percentage(5, largest_batch, Self::DEFAULT.pending_writes),
             requests: percentage(10, least_requests, Self::DEFAULT.requests),
@@ -194,10 +194,14 @@ impl MemoryBudget {
 /// The smallest memory limit, in steps of 8 MiB, that holds all parts. None if it would be larger
 /// than 1 TiB, because an individually set size is too large.
 pub fn min_memory(chosen: &MemoryOverrides, largest_batch: ByteSize) -> Option<ByteSize> {
-    let mut candidates = (1..=1 << 17).map(|steps| ByteSize::mib(8 * steps));
-    candidates.find(|memory| {
-        MemoryBudget::divide(*memory, chosen, largest_batch).total_with_other(*memory) <= *memory
-    })
+    const STEP_MIB: u64 = 8;
+    let fits = |mib| {
+        let memory = ByteSize::mib(mib);
+        MemoryBudget::divide(memory, chosen, largest_batch).total_with_other(memory) <= memory
+    };
+    // All memtables grow at the same limits, so a slightly higher one may not hold the parts.
+    let mut candidates = (STEP_MIB..=1 << 20).step_by(STEP_MIB as usize);
+    candidates.find(|mib| (*mib..mib + STEP_MIB).all(fits)).map(ByteSize::mib)
 }
 
 /// The size of a pool. It is the same from 512 MiB to 1 GiB, where the block cache needs the memory more.
@@ -236,10 +240,10 @@ mod tests {
     fn parts_of_common_memory_limits() {
         let none = MemoryOverrides::default();
         // In the order of `max_sizes`.
-        assert_eq!(in_mib(of(256, &none)), [10, 40, 20, 7, 16, 40, 16, 12, 1, 10, 4, 4, 28]);
-        assert_eq!(in_mib(of(512, &none)), [9, 80, 40, 15, 25, 64, 32, 24, 80, 20, 8, 8, 56]);
-        assert_eq!(in_mib(of(1024, &none)), [215, 160, 80, 30, 51, 102, 32, 24, 80, 20, 8, 8, 112]);
-        assert_eq!(in_mib(of(4096, &none)), [1_186, 512, 256, 122, 64, 409, 128, 96, 320, 80, 32, 32, 450]);
+        assert_eq!(in_mib(of(256, &none)), [14, 28, 28, 7, 16, 40, 16, 12, 1, 10, 4, 4, 28]);
+        assert_eq!(in_mib(of(512, &none)), [9, 60, 60, 15, 25, 64, 32, 24, 80, 20, 8, 8, 56]);
+        assert_eq!(in_mib(of(1024, &none)), [215, 120, 120, 30, 51, 102, 32, 24, 80, 20, 8, 8, 112]);
+        assert_eq!(in_mib(of(4096, &none)), [1_210, 488, 256, 122, 64, 409, 128, 96, 320, 80, 32, 32, 450]);
     }
 
     #[test]
@@ -283,14 +287,14 @@ mod tests {
     #[test]
     fn an_individual_size_is_kept_and_the_block_cache_gets_the_rest() {
         let chosen = MemoryOverrides { write_buffer: Some(ByteSize::mib(32)), ..MemoryOverrides::default() };
-        assert_eq!(in_mib(of(1024, &chosen))[..2], [247, 128]);
+        assert_eq!(in_mib(of(1024, &chosen))[..2], [207, 128]);
         let chosen = MemoryOverrides { block_cache: Some(ByteSize::mib(64)), ..MemoryOverrides::default() };
-        assert_eq!(in_mib(of(1024, &chosen))[..2], [64, 160]);
+        assert_eq!(in_mib(of(1024, &chosen))[..2], [64, 120]);
     }
 
     #[test]
     fn the_minimum_memory_limit_is_known() {
-        assert_eq!(min_memory(&MemoryOverrides::default(), BATCH), Some(ByteSize::mib(240)));
+        assert_eq!(min_memory(&MemoryOverrides::default(), BATCH), Some(ByteSize::mib(248)));
         let chosen = MemoryOverrides { block_cache: Some(ByteSize::mib(1024)), ..MemoryOverrides::default() };
         let memory = min_memory(&chosen, BATCH).unwrap();
         assert!(MemoryBudget::divide(memory, &chosen, BATCH).total_with_other(memory) <= memory);

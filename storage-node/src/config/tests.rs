@@ -299,7 +299,7 @@ fn without_a_limit_sizes_are_parts_of_the_memory_that_the_node_should_use() {
     };
     assert_eq!(config(512 << 20), configured("--data /data --memory 512MiB").unwrap());
     assert_eq!(config(512 << 20).max_replicas(), Some(286));
-    assert_eq!(config(64 << 20).memory, Some(240 << 20), "the node needs at least that");
+    assert_eq!(config(64 << 20).memory, Some(248 << 20), "the node needs at least that");
     assert_eq!(configured("--data /data --memory off").unwrap().max_replicas(), None);
 }
 
@@ -309,7 +309,7 @@ fn a_container_limit_that_is_too_small_does_not_prevent_the_start() {
     let config = validate(flags(line).settings, &CONTAINER).unwrap();
     assert_eq!(config.memory, None);
     assert_eq!(config.block_cache_bytes, 1 << 30);
-    assert_eq!(config.write_buffer_bytes, 20 << 20);
+    assert_eq!(config.write_buffer_bytes, 15 << 20);
     let tiny = FakeMachine { reachable: true, memory: Some(64 << 20), default_memory: None };
     let config = validate(flags("--data /data").settings, &tiny).unwrap();
     assert_eq!(config.block_cache_bytes, 8 << 20);
@@ -323,8 +323,8 @@ fn a_container_limit_that_is_too_small_does_not_prevent_the_start() {
 #[test]
 fn too_little_memory_is_rejected_with_the_minimum() {
     let message = error_text(configured("--data /data --memory 128MiB"));
-    assert!(message.contains("128MiB is less than 240MiB"), "{message}");
-    configured("--data /data --memory 240MiB").unwrap();
+    assert!(message.contains("128MiB is less than 248MiB"), "{message}");
+    configured("--data /data --memory 248MiB").unwrap();
 }
 
 #[test]

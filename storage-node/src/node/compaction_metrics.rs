@@ -1,6 +1,8 @@
-//! Metrics of the compactions of the state.
+//! Metrics of the compactions of the state, and of its reads from the disk.
 
 use std::sync::Arc;
+
+use state_machine::engine::StateEngine as _;
 
 use crate::observability::metrics::Registry;
 use crate::storage::RocksState;
@@ -28,6 +30,18 @@ pub fn export(registry: &Registry, state: &Arc<RocksState>) {
         "Files of the state in level 0. With too many of them, writes are slowed down.",
         &[],
         of_state(RocksState::level0_files),
+    );
+    registry.gauge_fn(
+        "trilith_level0_compaction_trigger",
+        "The number of files in level 0 that starts their compaction. It rises while much is written.",
+        &[],
+        of_state(RocksState::level0_width),
+    );
+    registry.gauge_fn(
+        "trilith_slow_reads",
+        "1 while reads of the state wait for the disk, so that requests prefetch their keys.",
+        &[],
+        of_state(|state| state.has_slow_reads().into()),
     );
     registry.counter_fn(
         "trilith_writes_slowed_total",

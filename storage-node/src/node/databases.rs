@@ -8,6 +8,7 @@ use state_machine::engine::{PinnedState, StateEngine, StateResult};
 
 use super::{MemberError, Node};
 use crate::config::NodeConfig;
+use crate::config::processor_limit::usable_processors;
 use crate::node::{compaction_metrics, memory_metrics};
 use crate::raft::groups::mark_all_damaged;
 use crate::raft::log::error::LogError;
@@ -149,6 +150,7 @@ fn state_options(node: &Node) -> RocksStateOptions {
         memory_mapped_reads: config.memory_mapped_reads && node.cipher.is_none(),
         background_bytes_per_second: config.background_bytes_per_second,
         disk_bytes: Some(node.disk.total_bytes()),
+        cores: usable_processors().ceil() as usize,
         cipher: node.cipher.clone(),
         damage: Arc::clone(&node.damage),
         ..RocksStateOptions::default()

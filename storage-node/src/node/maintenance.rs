@@ -36,7 +36,7 @@ const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// This part of the memory for client sessions stays free for those that begin until the next check.
 const NEW_SESSION_DIVISOR: u64 = 4;
 /// The logs are purged when this fraction of a memtable of the log was written, so that a segment
-/// has few live entries left when it is compacted. The memtable of the state is about as full by
+/// has few live entries left when it is compacted. The memtable of the state is nearly full by
 /// then, so it is flushed only once.
 const PURGE_BUFFER_FRACTION: f64 = 0.75;
 /// The maximum time between two purges, if anything was written.
@@ -56,8 +56,8 @@ const MIN_RECLAIMABLE_DIVISOR: u64 = 100;
 const COMPACTION_PAUSE_FACTOR: u32 = 10;
 const MAX_COMPACTION_PAUSE: Duration = Duration::from_secs(300);
 
-/// The interval for checking the garbage in blob files.
-const GARBAGE_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval for adapting the options of the state database.
+const TUNING_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two searches for garbage, and the same as a multiple of the duration of the last one.
 const GARBAGE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 const GARBAGE_SEARCH_PAUSE_FACTOR: u32 = 50;
@@ -263,31 +263,30 @@ pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>
     }
 }
 
-/// Frees the space of large values that were overwritten or deleted.
-pub async fn collect_garbage(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
-    let collect = async {
-        loop {
-            tokio::time::sleep(GARBAGE_INTERVAL).await;
-            let files = Arc::clone(&files);
-            let spare_bytes = disk.spare_bytes();
-            if let Err(error) = threads::blocking(move || files.collect_garbage(spare_bytes)).await {
-                tracing::debug!(%error, "the garbage in blob files cannot be collected");
-            }
+/// Adapts the state database to its load and its disk.
+pub async fn tune_state(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
+    loop {
+        tokio::time::sleep(TUNING_INTERVAL).await;
+        let files = Arc::clone(&files);
+        let spare_bytes = disk.spare_bytes();
+        if let Err(error) = threads::blocking(move || files.tune(spare_bytes)).await {
+            tracing::debug!(%error, "the options of the state database cannot be changed");
         }
-    };
-    let find = async {
-        let mut pause = GARBAGE_SEARCH_INTERVAL;
-        loop {
-            tokio::time::sleep(pause).await;
-            let files = Arc::clone(&files);
-            let began = clock::now();
-            if disk.has_room_for_file() {
-                threads::blocking(move || files.find_garbage()).await;
-            }
-            pause = GARBAGE_SEARCH_INTERVAL.max(began.elapsed() * GARBAGE_SEARCH_PAUSE_FACTOR);
+    }
+}
+
+/// Finds large values that were overwritten or deleted, so that their space can be freed.
+pub async fn find_garbage(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
+    let mut pause = GARBAGE_SEARCH_INTERVAL;
+    loop {
+        tokio::time::sleep(pause).await;
+        let files = Arc::clone(&files);
+        let began = clock::now();
+        if disk.has_room_for_file() {
+            threads::blocking(move || files.find_garbage()).await;
         }
-    };
-    tokio::join!(collect, find);
+        pause = GARBAGE_SEARCH_INTERVAL.max(began.elapsed() * GARBAGE_SEARCH_PAUSE_FACTOR);
+    }
 }
 
 #[cfg(test)]

@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use parking_lot::Mutex;
-use placement::{NodeId, PartitionId, ReplicaId};
+use placement::{NodeId, PartitionId, ReplicaId, TableId};
 use proto::internal::command;
 use state_machine::engine::{PinnedState, StateEngine, StateError, StateResult};
-use state_machine::partition::CommandResult;
-use state_machine::partition::execution::Proposal;
+use state_machine::partition::execution::{Proposal, WriteRequest};
 use state_machine::partition::read::ReadResult;
+use state_machine::partition::read_set::ReadSet;
+use state_machine::partition::{CommandResult, Descriptor};
 use tokio::task::JoinHandle;
 
 pub use self::freshness::Freshness;
@@ -31,8 +33,9 @@ use super::proposals::{CommandServices, Proposals, ProposeError};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine, meta_of};
 use super::timers::Timers;
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig};
-use crate::memory::{Pools, Reservation};
+use crate::memory::{Pools, Purpose, Reservation, UserId};
 use crate::seams::simulation;
+use crate::storage::prefetch::Prefetch;
 
 mod freshness;
 mod hold;
@@ -227,7 +230,12 @@ impl Group {
         };
         let answer = is_known.then(|| {
             self.timers.record_request();
-            self.proposals.push(proposal, reservation, services)
+            match self.prefetch_for(&proposal) {
+                Some(prefetch) => {
+                    self.proposals.push_with_prefetch(proposal, reservation, services, prefetch)
+                }
+                None => self.proposals.push(proposal, reservation, services),
+            }
         });
         async move {
             let Some(answer) = answer else {
@@ -238,6 +246,27 @@ impl Group {
                 Err(_) => Err(GroupError::Unknown("the group stopped")),
             }
         }
+    }
+
+    /// Loads keys into the caches in parallel. None: no read of them would wait for the disk.
+    pub fn prefetch<R: FnOnce(Descriptor) -> ReadSet>(
+        &self,
+        user: UserId,
+        purpose: fn(TableId) -> Purpose,
+        reads: R,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let reads = || self.applied.descriptor().map(reads);
+        let prefetch = Prefetch::plan(&self.engine, || self.applied.progress(), reads)?;
+        let holder = user.holder(purpose(self.applied.descriptor()?.table));
+        let pool = Arc::clone(&self.pools.evaluations);
+        Some(Box::pin(async move { prefetch.run(&pool, holder).await }))
+    }
+
+    fn prefetch_for(&self, proposal: &Proposal) -> Option<BoxFuture<'static, ()>> {
+        let WriteRequest::Operation { request, user, .. } = proposal.write()? else { return None };
+        self.prefetch(UserId(*user), Purpose::Writes, |owned| {
+            ReadSet::of_write(owned, request, self.applied.reads_replaced_items())
+        })
     }
 
     /// Counts reads that this replica has served.

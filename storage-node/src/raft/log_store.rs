@@ -43,6 +43,11 @@ pub struct CommandReader {
 }
 
 impl CommandReader {
+    /// The entries that follow the last complete one, as far as they are read.
+    pub fn read_ahead(&self) -> impl Iterator<Item = &Entry> + Clone {
+        self.read_ahead.iter()
+    }
+
     /// Returns the entry with its commands. The batch has at least `following` further entries.
     pub async fn complete(&mut self, entry: Entry, following: usize) -> io::Result<Entry> {
         let mut stored = self.read_ahead.pop_front();

@@ -26,6 +26,7 @@ pub mod counters;
 pub mod endpoint;
 pub mod forward;
 pub mod inbound;
+mod interrupted_snapshots;
 mod large_appends;
 pub mod leader_lease;
 pub mod links;

@@ -11,13 +11,15 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use commands::scripts::ScriptEngine;
+use futures::FutureExt as _;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use proto::internal::{CommandBatch, PartitionResponse, command};
 use state_machine::partition::CommandResult;
@@ -226,9 +228,44 @@ impl Proposals {
         reservation: Option<Arc<Reservation>>,
         services: Option<CommandServices>,
     ) -> oneshot::Receiver<Outcome> {
+        self.enqueue(self.queue.lock(), proposal, reservation, services)
+    }
+
+    /// The same for a write that must not leave the queue before its prefetch is complete. The writes that arrive
+    /// together so wait for the disk at the same time, and not one after another in their evaluation.
+    pub fn push_with_prefetch(
+        self: &Arc<Self>,
+        proposal: Proposal,
+        reservation: Option<Arc<Reservation>>,
+        services: Option<CommandServices>,
+        prefetch: impl Future<Output = ()> + Send + 'static,
+    ) -> oneshot::Receiver<Outcome> {
+        let user = proposal.write().and_then(WriteRequest::user).map_or(UserId::SYSTEM, UserId);
+        let mut queue = self.queue.lock();
+        let write = (user, queue.last_number + 1);
+        queue.turns.prefetching.insert(write);
+        let answer = self.enqueue(queue, proposal, reservation.clone(), services);
+        let proposals = Arc::clone(self);
+        tokio::spawn(async move {
+            // A panic must not keep the later writes in the queue. The evaluation meets it again.
+            let _ = AssertUnwindSafe(prefetch).catch_unwind().await;
+            // The prefetch shares the memory of the request, which may have been rejected meanwhile.
+            drop(reservation);
+            proposals.queue.lock().turns.prefetching.remove(&write);
+            proposals.arrived.notify_one();
+        });
+        answer
+    }
+
+    fn enqueue(
+        &self,
+        mut queue: MutexGuard<'_, Queue>,
+        proposal: Proposal,
+        reservation: Option<Arc<Reservation>>,
+        services: Option<CommandServices>,
+    ) -> oneshot::Receiver<Outcome> {
         let (reply, answer) = oneshot::channel();
         let bytes = proposal.bytes();
-        let mut queue = self.queue.lock();
         if queue.closed {
             let _ = reply.send(Err(ProposeError::Unavailable));
             return answer;
@@ -326,7 +363,7 @@ impl Proposals {
 
     /// Lets the writes of other users pass those of a user whose evaluation has just taken this long.
     fn charge(&self, user: UserId, time: Duration) {
-        self.queue.lock().turns.next_turns.insert(user, clock::now() + time);
+        self.queue.lock().turns.virtual_clocks.insert(user, clock::now() + time);
     }
 
     /// The writes of a user stay in the queue while it waits for memory.
@@ -358,10 +395,10 @@ impl Proposals {
         }
         let Queue { commands, turns, .. } = &mut *queue;
         let skipped = if only.is_some() { Vec::new() } else { turns.skipped_users(commands) };
-        let skips_none = only.is_none() && skipped.is_empty();
+        let skips_none = only.is_none() && skipped.is_empty() && turns.prefetching.is_empty();
         let has_turn = |queued: &QueuedProposal| {
-            skips_none
-                || queued.user().is_none_or(|user| only.map_or(!skipped.contains(&user), |only| only == user))
+            let is_next = |user| only.map_or(!skipped.contains(&user), |only| only == user);
+            skips_none || queued.user().is_none_or(is_next) && !turns.awaits_prefetch(queued)
         };
         let first = commands.iter().find(|queued| has_turn(queued))?;
         let mut bytes = 0;

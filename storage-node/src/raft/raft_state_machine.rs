@@ -20,6 +20,7 @@ use placement::{BucketRange, PartitionId};
 use state_machine::engine::{Changes, PinnedState, StateEngine, StateError, StateResult, StateView};
 use state_machine::group_state::{Bootstrap, GroupState, ranges_of};
 use state_machine::keys::{self, GroupRecord};
+use state_machine::partition::read_set::ReadSet;
 use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, Progress};
 
@@ -28,16 +29,18 @@ use super::apply_turn::ApplyTurn;
 use super::entry::without_commands;
 use super::groups::{Ownership, SplitChildren, descriptor_in};
 use super::health::{Health, PinnedEntry};
-use super::log_store::LogStore;
-use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
+use super::log_store::{CommandReader, LogStore};
+use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource, export};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::type_config::{
     Entry, EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
 use crate::admission::RecentWrites;
 use crate::admission::fair_share::MIN_SHARED_BYTES;
+use crate::memory::{Holder, Pools, Purpose, UserId};
 use crate::observability::metrics::Counter;
 use crate::seams::{clock, fatal, threads};
+use crate::storage::prefetch::Prefetch;
 
 /// The maximum size of a write when many entries are applied at once.
 const MAX_WRITE_BYTES: usize = 4 << 20;
@@ -80,6 +83,8 @@ pub struct StateMachine {
     split_children: Option<Arc<SplitChildren>>,
     ownership: Ownership,
     log: Option<LogStore>,
+    /// The memory for prefetches.
+    pools: Pools,
 }
 
 type PendingResponse = (ApplyResponder<TypeConfig>, Vec<CommandResult>);
@@ -108,6 +113,7 @@ impl StateMachine {
             split_children: None,
             ownership: Ownership::default(),
             log: None,
+            pools: Pools::default(),
         })
     }
 
@@ -124,6 +130,10 @@ impl StateMachine {
     /// Sets the log that has the commands of the entries from Raft.
     pub fn set_log(&mut self, log: LogStore) {
         self.log = Some(log);
+    }
+
+    pub fn set_pools(&mut self, pools: Pools) {
+        self.pools = pools;
     }
 
     /// Records the applied entries there from now on.
@@ -173,6 +183,18 @@ impl StateMachine {
         Ok(())
     }
 
+    fn write_pending(&mut self, pending: &mut Vec<PendingResponse>) -> io::Result<()> {
+        if pending.is_empty() && self.state.pending_bytes() == 0 { Ok(()) } else { self.write(pending) }
+    }
+
+    /// The reads of these entries that would wait for the disk. The leader has usually read their keys just before.
+    fn plan_prefetch<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Option<(Prefetch, Holder)> {
+        let GroupState::Partition(partition) = &self.state else { return None };
+        let reads = || Some(ReadSet::of_entries(partition, entries.filter_map(commands_of).cloned()));
+        let prefetch = Prefetch::plan(&self.engine, || partition.progress, reads)?;
+        Some((prefetch, UserId::SYSTEM.holder(Purpose::Writes(partition.descriptor.table))))
+    }
+
     async fn apply_all<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = Result<openraft::storage::EntryResponder<TypeConfig>, io::Error>>
@@ -184,6 +206,7 @@ impl StateMachine {
         let mut bytes = 0;
         let mut turn = ApplyTurn::default();
         let mut reader = self.log.as_ref().map(LogStore::command_reader);
+        let mut prefetched_entries = 0_usize;
         while let Some(next) = entries.next().await {
             let (mut entry, responder) = next?;
             if let Some(reader) = &mut reader {
@@ -197,11 +220,21 @@ impl StateMachine {
             if second_reader.is_some() {
                 entry = without_commands(entry);
             }
+            prefetched_entries = prefetched_entries.saturating_sub(1);
+            if prefetched_entries == 0 {
+                let following = reader.iter().flat_map(CommandReader::read_ahead);
+                prefetched_entries = 1 + following.clone().count();
+                if let Some((prefetch, holder)) = self.plan_prefetch([&entry].into_iter().chain(following)) {
+                    // Other groups must not wait for this one while it waits for the disk.
+                    self.write_pending(&mut pending)?;
+                    turn.release();
+                    // Proposers hold memory of this pool while they wait for the apply.
+                    prefetch.run_with_free_memory(&self.pools.evaluations, holder).await;
+                }
+            }
             let paced_bytes = size + std::mem::take(&mut self.unpaced_bytes);
             if self.is_paced(paced_bytes) {
-                if !pending.is_empty() || self.state.pending_bytes() > 0 {
-                    self.write(&mut pending)?;
-                }
+                self.write_pending(&mut pending)?;
                 turn.pace(&*self.engine, paced_bytes).await;
             }
             // What a small entry derives is known only afterwards, so the recent entries stand in for it.
@@ -530,13 +563,12 @@ impl SnapshotSource for PinnedGroup {
         self.owned().ok().flatten()
     }
 
-    fn files(&self, folder: &Path) -> io::Result<SnapshotFileIterator> {
+    fn files(&self, folder: &Path, from: &Bytes) -> io::Result<SnapshotFileIterator> {
         let owned = self.owned()?;
         if owned.is_some_and(|owned| owned.frozen_for.is_some()) {
             // The absorbing partition may have changed the data already, but only on this node.
             return Err(io::Error::other("a frozen partition cannot be sent as a snapshot"));
         }
-        let files = Arc::clone(&self.pinned).export(ranges_of(self.group, owned.as_ref()), folder);
-        Ok(Box::new(files.map(|file| Ok(file?))))
+        Ok(export(&self.pinned, ranges_of(self.group, owned.as_ref()), folder, from))
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use placement::{Bucket, BucketRange, PartitionId, Table, after_prefix};
 use proto::internal::{ClearRequest, ScanPage, ScanPageRequest};
-use proto::v1::{Failure, KeyCount, KeyCounting, Reason};
+use proto::v1::{Failure, KeyCount, Reason};
 use proto::{Right, failure};
 use state_machine::partition::ItemOrder;
 
@@ -25,12 +25,20 @@ use crate::security::access::Action;
 /// One request counts at most this many keys and bytes. A quick count estimates the rest of its partition.
 const MAX_COUNTED_KEYS: u64 = 100_000;
 const MAX_COUNTED_BYTES: u64 = 256 << 20;
+/// A network disk reads this much in a tenth of a second.
+const MAX_SAMPLE_BYTES: u64 = 16 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Counting {
+    Exact,
+    Estimate { stale: bool },
+}
 
 /// The items of a table or partition.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ItemCount {
     pub keys: u64,
-    /// Those with a deadline, and the sum of their deadlines in milliseconds since 1970. They are not estimated.
+    /// Those with a deadline, and the sum of their deadlines in milliseconds since 1970.
     pub expiring: u64,
     pub deadline_sum_ms: f64,
     is_estimate: bool,
@@ -66,7 +74,19 @@ impl Router {
         only_led_here: bool,
     ) -> Result<ItemCount, Failure> {
         let AdmittedRead { permit, .. } = self.admit_read(context, table, &[]).await?;
-        self.count_partitions(context, &permit, table, only_led_here, KeyCounting::Exact).await
+        self.count_partitions(context, &permit, table, only_led_here, Counting::Exact).await
+    }
+
+    /// The same, but large partitions are estimated from their first items.
+    pub async fn estimate_count(
+        self: &Arc<Self>,
+        context: &Context,
+        table: &str,
+        only_led_here: bool,
+    ) -> Result<ItemCount, Failure> {
+        let AdmittedRead { permit, .. } = self.admit_read(context, table, &[]).await?;
+        self.count_partitions(context, &permit, table, only_led_here, Counting::Estimate { stale: false })
+            .await
     }
 
     /// Counts the items of a table, and estimates those of large partitions. All users may read this
@@ -77,7 +97,8 @@ impl Router {
         table: &str,
     ) -> Result<KeyCount, Failure> {
         let permit = self.admit_without_quota(context, Action::Inspect)?;
-        let count = self.count_partitions(context, &permit, table, false, KeyCounting::Quick).await?;
+        let count =
+            self.count_partitions(context, &permit, table, false, Counting::Estimate { stale: true }).await?;
         Ok(KeyCount { keys: count.keys, is_estimate: count.is_estimate })
     }
 
@@ -87,7 +108,7 @@ impl Router {
         permit: &Permit,
         table: &str,
         only_led_here: bool,
-        counting: KeyCounting,
+        counting: Counting,
     ) -> Result<ItemCount, Failure> {
         loop {
             let id = self.find_table_or_refresh(context, table).await?.id;
@@ -98,7 +119,7 @@ impl Router {
                 .filter(|(id, _)| !only_led_here || self.leader_of(*id) == Some(self.parts.node))
                 .collect();
             let ttl_ms =
-                if counting == KeyCounting::Quick { 0 } else { read_snapshots::request_ttl_ms(context) };
+                if counting == Counting::Exact { read_snapshots::request_ttl_ms(context) } else { 0 };
             let snapshot = &SnapshotHandle::of(None, ttl_ms);
             let _guard = SnapshotGuard { router: self, context, table: id, id: snapshot.id.clone() };
             let pending = stream::iter(partitions.into_iter().map(|(partition, buckets)| {
@@ -106,10 +127,12 @@ impl Router {
                 let context = context.clone();
                 async move {
                     match counting {
-                        KeyCounting::Quick => {
-                            router.estimate_partition(&context, permit, partition, buckets).await
+                        Counting::Estimate { stale } => {
+                            router.estimate_partition(&context, permit, partition, buckets, stale).await
                         }
-                        _ => router.count_partition(&context, permit, partition, buckets, snapshot).await,
+                        Counting::Exact => {
+                            router.count_partition(&context, permit, partition, buckets, snapshot).await
+                        }
                     }
                 }
             }));
@@ -126,20 +149,21 @@ impl Router {
         }
     }
 
-    /// Counts a partition up to the limits, and estimates the rest. It reads any replica, so it needs no
-    /// leader, and does not wake a group that hibernates.
+    /// Counts a partition up to the limits, and estimates the rest. A `stale` read needs no leader, and does
+    /// not wake a group that hibernates.
     async fn estimate_partition(
         self: &Arc<Self>,
         context: &Context,
         permit: &Permit,
         partition: PartitionId,
         buckets: BucketRange,
+        stale: bool,
     ) -> Result<ItemCount, PageError> {
         let request = ScanPageRequest {
             count_only: true,
-            stale: true,
+            stale,
             limit: MAX_COUNTED_KEYS,
-            max_bytes: MAX_COUNTED_BYTES,
+            max_bytes: MAX_SAMPLE_BYTES,
             ..scan::request_for(partition, buckets)
         };
         let page = self.fetch_page(context, permit, request).await?;

@@ -12,6 +12,9 @@ use futures::future::BoxFuture;
 use super::network::ConnectResult;
 use super::{clock, runtime};
 
+/// A read from a simulated disk takes up to this long, which is enough for several writes.
+const MAX_DISK_READ_MS: u64 = 30;
+
 /// How simulated nodes connect to each other.
 #[derive(Clone, Copy)]
 pub struct Network {
@@ -101,6 +104,13 @@ pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     let output = work();
     BLOCKING_TIME.set(clock::real_processor_time().saturating_sub(before));
     output
+}
+
+/// Lets the time of a read pass. A real node has waited already.
+pub(super) async fn wait_for_disk() {
+    if is_active() {
+        tokio::time::sleep(Duration::from_millis(runtime::random_between(1, MAX_DISK_READ_MS))).await;
+    }
 }
 
 /// Disables one rule for the nodes on this thread, or enables all rules.

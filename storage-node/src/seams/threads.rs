@@ -17,6 +17,8 @@ const BACKGROUND_NICENESS: i32 = 10;
 
 thread_local! {
     static IS_OFFLOAD_THREAD: Cell<bool> = const { Cell::new(false) };
+    /// Whether the thread runs an operation that may block.
+    static IS_BLOCKING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Starts a named thread for blocking work that lasts as long as the node.
@@ -33,7 +35,31 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     if simulation::is_active() {
         return simulation::run_blocking(work);
     }
-    output_of(tokio::task::spawn_blocking(work).await).await
+    output_of(tokio::task::spawn_blocking(|| as_blocking(work)).await).await
+}
+
+/// Like [`blocking`], for reads that wait for the disk. In a simulation, time passes before their result arrives.
+pub async fn disk_read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> T {
+    let output = blocking(read).await;
+    simulation::wait_for_disk().await;
+    output
+}
+
+/// The flag is also reset after a panic, because the thread may become a worker.
+fn as_blocking<T>(work: impl FnOnce() -> T) -> T {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_BLOCKING.set(self.0);
+        }
+    }
+    let _restore = Restore(IS_BLOCKING.replace(true));
+    work()
+}
+
+/// Whether heartbeats and other requests wait while this thread does.
+pub fn is_worker() -> bool {
+    !IS_BLOCKING.get() && !IS_OFFLOAD_THREAD.get() && has_workers()
 }
 
 async fn output_of<T>(joined: Result<T, JoinError>) -> T {
@@ -69,12 +95,12 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if simulation::is_active() {
         return simulation::run_blocking(work);
     }
-    if has_workers() && !IS_OFFLOAD_THREAD.get() { tokio::task::block_in_place(work) } else { work() }
+    if is_worker() { tokio::task::block_in_place(|| as_blocking(work)) } else { work() }
 }
 
 /// After [`block_in_place`], a task continues on a thread that may no longer be a worker. This ends that.
 pub async fn return_to_worker() {
-    if has_workers() && !IS_OFFLOAD_THREAD.get() {
+    if is_worker() {
         tokio::task::yield_now().await;
     }
 }

@@ -46,9 +46,9 @@ pub trait StateFiles: Send + Sync {
     /// have been deleted. Returns whether it is gone.
     fn remove(&self, file: &StateFile) -> StateResult<bool>;
 
-    /// Lets compactions free the space of overwritten and deleted large values, if there is enough of it.
-    /// `spare_bytes` may still be written to the disk.
-    fn collect_garbage(&self, _spare_bytes: u64) -> StateResult<()> {
+    /// Adapts the database to its load and its disk: the width of level 0, and whether compactions free the space
+    /// of large values. `spare_bytes` may still be written to the disk. Call this regularly.
+    fn tune(&self, _spare_bytes: u64) -> StateResult<()> {
         Ok(())
     }
 

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use state_machine::engine::{Changes, PinnedState, StateEngine, StateIterator, StateResult, StateView};
+use state_machine::engine::{
+    Changes, PinnedState, StateEngine, StateError, StateIterator, StateResult, StateView,
+};
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
 
@@ -75,8 +77,8 @@ impl<W: Fn(Access, &MemoryState) + Send + Sync + 'static> StateEngine for Observ
         Some(WRITE_BYTES_PER_SECOND)
     }
 
-    fn is_cached(&self, _key: &[u8]) -> bool {
-        false
+    fn try_get(&self, _key: &[u8]) -> StateResult<Option<Bytes>> {
+        Err(StateError::WouldBlock)
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {

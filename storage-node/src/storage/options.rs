@@ -10,6 +10,7 @@ use rocksdb::{
 use state_machine::keys;
 
 use super::damage::Damage;
+use super::level0::{Level0Limits, StallLimits};
 use crate::config::{Compression, MEMTABLE_COUNT};
 
 /// The interval in which the rate limiter refills. A shorter one would wake writers too often.
@@ -23,15 +24,27 @@ const MIN_FILE_BYTES: u64 = 2 << 20;
 /// A compaction writes its new files before it deletes the old ones, which can fill a small disk.
 /// So on a small disk, a file takes at most one part in this many.
 const FILES_ON_DISK: u64 = 512;
-/// The largest compaction takes about this many files.
+/// The compactions that run at the same time on a small disk take about this many files together.
 const MAX_COMPACTION_FILES: u64 = 40;
+/// A compaction often waits for the disk, so two of them pay off even on one core.
+const MIN_COMPACTIONS: usize = 2;
+const MAX_COMPACTIONS: usize = 8;
+/// The reserve of a smaller disk has room for only one compaction.
+const MIN_DISK_BYTES_FOR_TWO_COMPACTIONS: u64 = 4 << 30;
+/// The reserve of a disk has room for a further compaction with each such size.
+const DISK_BYTES_PER_COMPACTION: u64 = 64 << 30;
+/// A node has the memory for a compaction with each such part of a memtable.
+const MEMTABLE_BYTES_PER_COMPACTION: usize = 7 << 20;
+/// The least number of files that RocksDB keeps open.
+const MIN_OPEN_FILES: u64 = 4096;
+const MAX_OPEN_FILES: u64 = 1 << 16;
 /// How many files in level 0 slow down and stop writes with a small disk or little memory. This keeps the
 /// first compaction small: it reads a block of each file at once.
-const LOW_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
+const LOW_LEVEL0_TRIGGERS: (u64, u64) = (8, 12);
 /// RocksDB's defaults for these numbers.
-const LEVEL0_TRIGGERS: (i32, i32) = (20, 36);
+const LEVEL0_TRIGGERS: (u64, u64) = (20, 36);
 /// Smaller memtables mean that the node has little memory.
-const SMALL_MEMTABLE_BYTES: usize = 32 << 20;
+const SMALL_MEMTABLE_BYTES: usize = 24 << 20;
 /// A compaction keeps the index of its new file in memory. With long keys, that can be most of the file.
 const SMALL_MEMORY_FILE_BYTES: u64 = 16 << 20;
 /// One key in this many of an index is complete. The others omit the prefix that they share.
@@ -57,15 +70,6 @@ const WRITE_STEP_BYTES: u64 = 256 << 10;
 /// The part of a memtable for its bloom filter: about ten bits for each small item. A read of an older item then
 /// skips the memtable.
 const MEMTABLE_FILTER_RATIO: f64 = 0.01;
-
-/// The limits at which RocksDB slows down all writes.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct StallLimits {
-    pub level0_files: u64,
-    /// With this many, writes stop.
-    pub level0_stop_files: u64,
-    pub pending_compaction_bytes: u64,
-}
 
 /// The file size on a disk of this size.
 pub(super) fn file_bytes(disk_bytes: u64) -> u64 {
@@ -100,6 +104,8 @@ pub struct RocksStateOptions {
     pub background_bytes_per_second: u64,
     /// The size of the disk, if it may be small.
     pub disk_bytes: Option<u64>,
+    /// The number of cores that the node may use.
+    pub cores: usize,
     /// Encrypts all files. They cannot be memory-mapped.
     pub cipher: Option<Cipher>,
     /// Records damaged files.
@@ -118,6 +124,7 @@ impl Default for RocksStateOptions {
             memory_mapped_reads: false,
             background_bytes_per_second: 0,
             disk_bytes: None,
+            cores: 1,
             cipher: None,
             damage: Arc::default(),
         }
@@ -155,7 +162,7 @@ impl RocksStateOptions {
             options.set_env(&cipher.env());
         }
         options.set_block_based_table_factory(&self.tables(&cache));
-        options.set_write_buffer_size(self.write_buffer_bytes);
+        options.set_write_buffer_size(self.memtable_bytes());
         options.set_max_write_buffer_number(MEMTABLE_COUNT as i32);
         options.set_level_compaction_dynamic_level_bytes(true);
         self.compress(&mut options);
@@ -164,58 +171,68 @@ impl RocksStateOptions {
             let rate = i64::try_from(self.background_bytes_per_second).unwrap_or(i64::MAX);
             options.set_ratelimiter(rate, RATE_PERIOD_MICROS, RATE_FAIRNESS);
         }
-        options.set_max_background_jobs(2);
+        let compactions = self.compactions();
+        // RocksDB gives a quarter of the jobs to flushes, and at least one.
+        options.set_max_background_jobs((compactions + (compactions / 3).max(1)) as i32);
+        if compactions > 1 {
+            options.set_max_compaction_bytes(self.table_file_bytes() * MAX_COMPACTION_FILES / 2);
+        }
         options.set_disable_auto_compactions(self.damage.has_state_damage());
         options.set_target_file_size_base(self.table_file_bytes());
-        self.adapt_to_disk_size(&mut options);
-        options
-            .set_soft_pending_compaction_bytes_limit(self.stall_limits().pending_compaction_bytes as usize);
-        let (slowdown, stop) = self.level0_triggers();
-        options.set_level_zero_slowdown_writes_trigger(slowdown);
-        options.set_level_zero_stop_writes_trigger(stop);
+        let level0 = self.level0_limits();
+        options.set_max_bytes_for_level_base(level0.narrowest_bytes());
+        options.set_soft_pending_compaction_bytes_limit(level0.stalls.pending_compaction_bytes as usize);
+        options.set_level_zero_slowdown_writes_trigger(level0.stalls.level0_files as i32);
+        options.set_level_zero_stop_writes_trigger(level0.stalls.level0_stop_files as i32);
         self.separate_large_values(&mut options, &cache);
-        options.add_compact_on_deletion_collector_factory(
-            DELETION_WINDOW_KEYS,
-            DELETION_WINDOW_KEYS * 7 / 8,
-            0.0,
-        );
+        blob_files::compact_on_deletion(&mut options, DELETION_WINDOW_KEYS, DELETION_WINDOW_KEYS * 7 / 8);
         options.set_bytes_per_sync(WRITE_STEP_BYTES);
         options.set_writable_file_max_buffer_size(WRITE_STEP_BYTES);
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
-        options.set_max_open_files(4096);
+        let files = self.disk_bytes.unwrap_or(0) / self.table_file_bytes();
+        options.set_max_open_files((2 * files).clamp(MIN_OPEN_FILES, MAX_OPEN_FILES) as i32);
         options.set_paranoid_checks(true);
         options.set_keep_log_file_num(4);
         options.set_max_log_file_size(8 << 20);
         options
     }
 
-    /// The options for imported files. With those of the database, they would be compressed like the last
-    /// level of a very large one, which is slow.
-    pub(super) fn imports(&self, database: &Options) -> Options {
-        let mut options = database.clone();
+    /// The options for files that are exported or imported. With those of the database, they would be compressed
+    /// like the last level of a very large one, which is slow.
+    pub(super) fn external_files(&self, mut options: Options) -> Options {
         if self.compression == Compression::Lz4 {
             options.set_compression_per_level(&[DBCompressionType::Lz4]);
         }
         options
     }
 
-    pub(super) fn stall_limits(&self) -> StallLimits {
-        let (slowdown, stop) = self.level0_triggers();
+    pub(super) fn level0_limits(&self) -> Level0Limits {
+        let (level0_files, level0_stop_files) = self.level0_triggers();
         let pending = self.disk_bytes.map_or(u64::MAX, |disk| disk / PENDING_COMPACTION_DIVISOR);
-        StallLimits {
-            level0_files: slowdown.unsigned_abs().into(),
-            level0_stop_files: stop.unsigned_abs().into(),
-            pending_compaction_bytes: pending.min(MAX_PENDING_COMPACTION_BYTES),
+        let pending_compaction_bytes = pending.min(MAX_PENDING_COMPACTION_BYTES);
+        Level0Limits {
+            file_bytes: (self.memtable_bytes() as u64).min(FILE_BYTES),
+            stalls: StallLimits { level0_files, level0_stop_files, pending_compaction_bytes },
         }
     }
 
-    fn level0_triggers(&self) -> (i32, i32) {
+    /// The number of compactions that may run at the same time.
+    fn compactions(&self) -> usize {
+        let for_disk = match self.disk_bytes {
+            Some(..MIN_DISK_BYTES_FOR_TWO_COMPACTIONS) => 1,
+            disk => MIN_COMPACTIONS + (disk.unwrap_or(0) / DISK_BYTES_PER_COMPACTION) as usize,
+        };
+        let for_memory = (self.write_buffer_bytes / MEMTABLE_BYTES_PER_COMPACTION).max(1);
+        (self.cores / 2).clamp(MIN_COMPACTIONS, MAX_COMPACTIONS).min(for_disk).min(for_memory)
+    }
+
+    fn level0_triggers(&self) -> (u64, u64) {
         let has_small_disk = self.disk_bytes.is_some_and(|disk| file_bytes(disk) < FILE_BYTES);
         if has_small_disk || self.has_little_memory() { LOW_LEVEL0_TRIGGERS } else { LEVEL0_TRIGGERS }
     }
 
-    /// No blob file is rewritten until [`collect_garbage`](super::StateFiles::collect_garbage) asks for it.
+    /// No blob file is rewritten until [`tune`](super::StateFiles::tune) asks for it.
     fn separate_large_values(&self, options: &mut Options, cache: &Cache) {
         options.set_enable_blob_files(true);
         options.set_min_blob_size(MIN_BLOB_BYTES);
@@ -241,14 +258,10 @@ impl RocksStateOptions {
         if self.has_little_memory() { bytes.min(SMALL_MEMORY_FILE_BYTES) } else { bytes }
     }
 
-    fn adapt_to_disk_size(&self, options: &mut Options) {
-        let Some(disk) = self.disk_bytes else { return };
-        let file = file_bytes(disk);
-        if file == FILE_BYTES {
-            return;
-        }
-        options.set_write_buffer_size(self.write_buffer_bytes.min(file as usize));
-        options.set_max_bytes_for_level_base(4 * file);
+    /// On a small disk, a memtable is no larger than a file.
+    fn memtable_bytes(&self) -> usize {
+        let small_file = self.disk_bytes.map(file_bytes).filter(|bytes| *bytes < FILE_BYTES);
+        self.write_buffer_bytes.min(small_file.map_or(usize::MAX, |bytes| bytes as usize))
     }
 
     fn tables(&self, cache: &Cache) -> BlockBasedOptions {
@@ -281,7 +294,7 @@ impl RocksStateOptions {
 
     /// The first two levels are rewritten so often that compressing them costs more than it saves.
     /// These are level 0 and the level that it is compacted into, which is the last one until it
-    /// holds four files. Files of snapshots use the setting of the last level.
+    /// is as large as level 0.
     fn compress(&self, options: &mut Options) {
         use DBCompressionType::{Lz4, None, Zstd};
         if self.compression == Compression::None {

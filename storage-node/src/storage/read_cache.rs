@@ -178,6 +178,34 @@ impl ReadCache {
         Arc::new(OrderedSnapshot { order, state: pin() })
     }
 
+    /// Calls `read` after a miss.
+    fn get_with(
+        &self,
+        key: &[u8],
+        read: impl FnOnce() -> StateResult<Option<Bytes>>,
+    ) -> StateResult<Option<Bytes>> {
+        if !is_cacheable(key) {
+            return read();
+        }
+        let shard = self.shard(key);
+        let begun = {
+            let mut shard = shard.lock();
+            if let Some(value) = shard.find(key) {
+                return Ok(Some(value));
+            }
+            shard.admits().then_some(shard.writes_begun)
+        };
+        let found = read()?;
+        self.large_values.record(key, found.as_ref().map_or(0, Bytes::len));
+        if let (Some(value), Some(begun)) = (&found, begun) {
+            let mut shard = shard.lock();
+            if shard.writes_begun == begun {
+                shard.keep(Bytes::copy_from_slice(key), value.clone());
+            }
+        }
+        Ok(found)
+    }
+
     fn shard(&self, key: &[u8]) -> &Mutex<Shard> {
         &self.shards[self.hasher.hash_one(key) as usize % SHARDS]
     }
@@ -195,26 +223,7 @@ fn end(shards: Vec<&Mutex<Shard>>) {
 
 impl StateView for ReadCache {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        if !is_cacheable(key) {
-            return self.engine.get(key);
-        }
-        let shard = self.shard(key);
-        let begun = {
-            let mut shard = shard.lock();
-            if let Some(value) = shard.find(key) {
-                return Ok(Some(value));
-            }
-            shard.admits().then_some(shard.writes_begun)
-        };
-        let found = self.engine.get(key)?;
-        self.large_values.record(key, found.as_ref().map_or(0, Bytes::len));
-        if let (Some(value), Some(begun)) = (&found, begun) {
-            let mut shard = shard.lock();
-            if shard.writes_begun == begun {
-                shard.keep(Bytes::copy_from_slice(key), value.clone());
-            }
-        }
-        Ok(found)
+        self.get_with(key, || self.engine.get(key))
     }
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
@@ -265,9 +274,8 @@ impl StateEngine for ReadCache {
         self.large_values.bytes(key)
     }
 
-    fn is_cached(&self, key: &[u8]) -> bool {
-        let is_here = self.shard(key).lock().find(key).is_some();
-        is_here || self.engine.is_cached(key)
+    fn try_get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        self.get_with(key, || self.engine.try_get(key))
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
@@ -342,6 +350,10 @@ impl StateView for OrderedSnapshot {
         self.state.iterate(range, reverse)
     }
 
+    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
+        self.state.iterate_uncached(range)
+    }
+
     fn seeker<'a>(&'a self, within: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
         self.state.seeker(within)
     }
@@ -358,10 +370,6 @@ impl PinnedState for OrderedSnapshot {
 
     fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64 {
         self.state.approximate_bytes(ranges)
-    }
-
-    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
-        self.state.iterate_uncached(range)
     }
 }
 

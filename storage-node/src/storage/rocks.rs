@@ -23,11 +23,12 @@ use state_machine::keys::{self, KeyRange};
 use self::blobs::BlobSizes;
 use self::flushes::FlushQueue;
 use self::iterator::{ReadBudget, RocksIterator};
-use self::pinned::{RocksPinned, Shared, bounded};
-use self::read_latency::ReadLatency;
+use self::pinned::{RocksPinned, bounded};
+use self::shared::{Shared, cached, copy};
 use super::errors::Errors;
-use super::options::{RocksStateOptions, StallLimits, file_bytes};
-use crate::seams::{clock, threads};
+use super::level0::{Level0, StallLimits};
+use super::options::{RocksStateOptions, file_bytes};
+use crate::seams::threads;
 
 mod blobs;
 mod files;
@@ -35,6 +36,8 @@ mod flushes;
 mod iterator;
 mod pinned;
 mod read_latency;
+mod shared;
+mod tuning;
 
 const FORMAT: u8 = 1;
 /// A larger write leaves its worker thread. So do the writes that would wait for it.
@@ -67,13 +70,13 @@ pub struct RocksState {
     /// The number of running writes that may wait.
     blocking_writes: AtomicU64,
     shared: Arc<Shared>,
-    import_options: Options,
-    stall_limits: StallLimits,
+    /// The bytes of all writes and imports.
+    written_bytes: AtomicU64,
+    level0: Mutex<Level0>,
     flushes: FlushQueue,
     urgent_flushes: FlushQueue,
     /// The fraction of the blob files that compactions rewrite.
     blob_cutoff: Mutex<f64>,
-    read_latency: ReadLatency,
 }
 
 impl RocksState {
@@ -103,17 +106,17 @@ impl RocksState {
             stalled: slowed_down,
             delayed_writes: AtomicU64::new(0),
             blocking_writes: AtomicU64::new(0),
-            import_options: chosen.imports(&options),
-            stall_limits: chosen.stall_limits(),
+            written_bytes: AtomicU64::new(0),
+            level0: Mutex::new(Level0::new(chosen.level0_limits())),
             flushes: FlushQueue::default(),
             urgent_flushes: FlushQueue::default(),
             blob_cutoff: Mutex::new(0.0),
-            read_latency: ReadLatency::default(),
             errors: Arc::clone(&errors),
-            shared: Arc::new(Shared { errors, options, export_file_bytes, blob_sizes: BlobSizes::default() }),
+            shared: Shared::new(errors, options, &chosen, export_file_bytes),
         };
         state.update_blob_sizes();
         state.check_format()?;
+        state.tolerate_level0()?;
         Ok(Arc::new(state))
     }
 
@@ -123,14 +126,9 @@ impl RocksState {
         options.set_paranoid_checks(false);
         let errors = Arc::new(Errors::new(path, Arc::default()));
         let db = DB::open_for_read_only(&options, path, false).map_err(|why| errors.of_open(why))?;
-        let export_file_bytes = chosen.export_file_bytes;
-        let blob_sizes = BlobSizes::default();
-        blob_sizes.update(&db);
-        Ok(RocksPinned::of(
-            Arc::new(db),
-            Arc::new(Shared { errors, options, export_file_bytes, blob_sizes }),
-            None,
-        ))
+        let shared = Shared::new(errors, options, chosen, chosen.export_file_bytes);
+        shared.blob_sizes.update(&db);
+        Ok(RocksPinned::of(Arc::new(db), shared, None))
     }
 
     fn check_format(&self) -> StateResult<()> {
@@ -256,15 +254,12 @@ fn batch_of(changes: impl ExactSizeIterator<Item: Borrow<Change>>, bytes: usize)
 
 impl StateView for RocksState {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        let began = clock::now();
-        let found = self.db.get_pinned(key).map_err(self.failed("cannot be read"))?;
-        self.read_latency.record(began.elapsed(), found.as_ref().map_or(0, |value| value.len()));
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+        self.shared.get(ReadOptions::default, |options| self.db.get_pinned_opt(key, &options).map(copy))
     }
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
         let inner = self.db.raw_iterator_opt(bounded(ReadOptions::default(), range));
-        RocksIterator { db: &self.db, inner, reverse, errors: &self.errors, budget: None }.start()
+        RocksIterator { db: &self.db, inner, reverse, shared: &self.shared, budget: None }.start()
     }
 }
 
@@ -272,6 +267,7 @@ impl StateEngine for RocksState {
     fn write(&self, changes: Changes) -> StateResult<()> {
         let failed = self.write_failed("cannot be written");
         let bytes = changes.bytes();
+        self.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         if bytes <= MAX_INLINE_WRITE_BYTES && !self.is_stalled() && !self.has_write_stall() {
             match self.db.write_opt(batch_of(changes.changes.iter(), bytes), &self.no_wait) {
                 Err(why) if why.kind() == ErrorKind::Incomplete => {
@@ -294,13 +290,13 @@ impl StateEngine for RocksState {
     }
 
     fn has_slow_reads(&self) -> bool {
-        self.read_latency.is_high()
+        self.shared.read_latency.is_high()
     }
 
-    fn is_cached(&self, key: &[u8]) -> bool {
-        let mut options = ReadOptions::default();
-        options.set_read_tier(rocksdb::ReadTier::BlockCache);
-        self.db.get_pinned_opt(key, &options).is_ok()
+    fn try_get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        let options =
+            if self.has_slow_reads() { cached(ReadOptions::default()) } else { ReadOptions::default() };
+        self.shared.timed(|| self.db.get_pinned_opt(key, &options).map(copy))
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
@@ -321,7 +317,7 @@ impl StateEngine for RocksState {
     }
 
     fn max_write_rate(&self) -> Option<u64> {
-        let StallLimits { level0_files, pending_compaction_bytes, .. } = self.stall_limits;
+        let StallLimits { level0_files, pending_compaction_bytes, .. } = self.stall_limits();
         let compacts = self.compactions.load(Ordering::Relaxed);
         let level0 = level0_files.saturating_sub(self.level0_files() + 1) as usize;
         let steps_left = [
@@ -348,7 +344,7 @@ impl StateEngine for RocksState {
         let Some(folder) = files.first().and_then(|file| file.parent()) else { return Ok(Vec::new()) };
         let folder = folder.join(RANGES_FOLDER);
         let failed = |why| failed_at(&folder, "cannot ingest a snapshot's files", why);
-        let mut options = self.shared.options.clone();
+        let mut options = self.shared.file_options.clone();
         options.set_disable_auto_compactions(true);
         let db = DB::open(&options, &folder).map_err(failed)?;
         let mut links = Vec::with_capacity(files.len());
@@ -380,12 +376,13 @@ impl StateEngine for RocksState {
         }
         let failed = self.failed("cannot import keys");
         let file = folder.join("import.sst");
-        let mut writer = SstFileWriter::create(&self.import_options);
+        let mut writer = SstFileWriter::create(&self.shared.file_options);
         writer.open(&file).map_err(&failed)?;
         for (key, value) in sorted {
             writer.put(key, value).map_err(&failed)?;
         }
         writer.finish().map_err(&failed)?;
+        self.written_bytes.fetch_add(writer.file_size(), Ordering::Relaxed);
         ingest(&self.db, vec![file]).map_err(&failed)
     }
 

@@ -63,7 +63,7 @@ fn part(of: &BTreeMap<Bytes, Bytes>, inside: bool) -> BTreeMap<Bytes, Bytes> {
 }
 
 fn exported(pinned: &Arc<dyn PinnedState>, folder: &TempDir) -> Vec<PathBuf> {
-    Arc::clone(pinned).export(ranges().into(), folder.path()).map(Result::unwrap).collect()
+    Arc::clone(pinned).export(ranges().into(), folder.path()).map(|file| file.unwrap().path).collect()
 }
 
 /// Keys of the group and of all its neighbours: other buckets of the table, other tables, records
@@ -443,14 +443,14 @@ fn a_read_that_must_not_block_fails_for_a_key_in_a_file() {
     let [small, large] = [b"s", b"l"].map(|key| keys::item(TABLE, Bucket(1), key));
     write(&*state, [small.clone()], b"value");
     write(&*state, [large.clone()], &[7; 8 << 10]);
-    assert!(state.is_cached(&small));
+    assert!(state.pin_cached().get(&small).unwrap().is_some());
     state.flush().unwrap();
     // The second key is in a cached block by then, but its blob is not.
     for key in [small, large] {
         let read = state.pin_cached().get(&key);
-        assert!(matches!(read, Err(StateError::WouldBlock)) && !state.is_cached(&key), "{read:?}");
+        assert!(matches!(read, Err(StateError::WouldBlock)), "{read:?}");
         let value = state.get(&key).unwrap();
-        assert!(value.is_some() && state.is_cached(&key));
+        assert!(value.is_some());
         assert_eq!(state.pin_cached().get(&key).unwrap(), value);
     }
 }
@@ -497,4 +497,26 @@ fn each_kind_of_read_applies_the_deltas_in_all_files() {
             assert_eq!(earlier.get(&key).unwrap().unwrap(), old);
         }
     }
+}
+
+#[test]
+fn an_export_fills_no_cache_and_continues_at_the_end_of_any_file() {
+    let [source, files, target] = std::array::from_fn(|_| TempDir::new().unwrap());
+    let state = open(source.path(), 100_000);
+    let key = |number: u32| keys::item(TABLE, Bucket(1), &number.to_be_bytes());
+    write(&*state, (0..2_000).map(key), &[7; 1_000]);
+    state.flush().unwrap();
+    let cached_bytes = state.block_cache_bytes();
+    let all = keys::all_of_table(TABLE);
+    let export = |range, folder: &str| {
+        let folder = files.path().join(folder);
+        std::fs::create_dir(&folder).unwrap();
+        state.pin().export(vec![range], &folder).map(Result::unwrap)
+    };
+    let mut exported: Vec<_> = export(all.clone(), "first").take(3).collect();
+    exported.extend(export(all.starting_at(&exported[2].end).unwrap(), "second"));
+    assert!(exported.len() > 15 && state.block_cache_bytes() < cached_bytes + 100_000);
+    let copy = open(target.path(), u64::MAX);
+    copy.replace(&exported.into_iter().map(|file| file.path).collect::<Vec<_>>()).unwrap();
+    assert!((0..2_000).all(|number| copy.get(&key(number)).unwrap().is_some()));
 }

@@ -120,7 +120,7 @@ pub enum StateError {
         /// The format that this program knows.
         known: u8,
     },
-    /// A read of [`StateEngine::pin_cached`] needs the disk, or too much time.
+    /// A read that must not block needs the disk, or too much time.
     #[error("the read would block")]
     WouldBlock,
     /// A record is damaged.
@@ -155,6 +155,11 @@ pub trait StateView: Send + Sync {
 
     /// An iterator over a range of keys. In reverse, it starts at the end.
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>>;
+
+    /// An iterator over data that is read only once, and must not evict other data from caches.
+    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
+        self.iterate(range, false)
+    }
 
     /// A seeker for ranges within this one, if that is cheaper than an iterator for each.
     fn seeker<'a>(&'a self, _within: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
@@ -200,7 +205,14 @@ pub trait StateIterator {
 }
 
 /// Files that are written one by one as the iterator advances. Each step may block.
-pub type Export = Box<dyn Iterator<Item = StateResult<PathBuf>> + Send>;
+pub type Export = Box<dyn Iterator<Item = StateResult<ExportedFile>> + Send>;
+
+#[derive(Debug)]
+pub struct ExportedFile {
+    pub path: PathBuf,
+    /// The end of its range. An export of the keys from here on continues after this file.
+    pub end: Bytes,
+}
 
 /// An immutable snapshot of the state.
 pub trait PinnedState: StateView + fmt::Debug {
@@ -210,11 +222,6 @@ pub trait PinnedState: StateView + fmt::Debug {
 
     /// The approximate size of these files.
     fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64;
-
-    /// An iterator over data that is read only once, and must not evict other data from caches.
-    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
-        self.iterate(range, false)
-    }
 }
 
 /// A database for the state.
@@ -248,9 +255,9 @@ pub trait StateEngine: StateView + fmt::Debug + 'static {
         None
     }
 
-    /// Whether a key can be read without a file.
-    fn is_cached(&self, _key: &[u8]) -> bool {
-        true
+    /// Like `get`, but it fails with [`StateError::WouldBlock`] if it would probably wait for the disk.
+    fn try_get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        self.get(key)
     }
 
     /// The value of a key that a crash now would leave.
@@ -304,4 +311,30 @@ pub trait StateEngine: StateView + fmt::Debug + 'static {
     /// As [`StateEngine::compact_range`], but also rewrites files that need no compaction. The new
     /// files have the current options, such as the compression.
     fn rewrite_range(&self, range: &KeyRange) -> StateResult<()>;
+}
+
+/// The latest state, as far as [`StateEngine::try_get`] reads it.
+pub struct NonBlocking<'a>(pub &'a dyn StateEngine);
+
+impl StateView for NonBlocking<'_> {
+    fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        self.0.try_get(key)
+    }
+
+    fn iterate<'a>(&'a self, _range: &KeyRange, _reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
+        Err(StateError::WouldBlock)
+    }
+}
+
+/// A view whose forward iterators are all [uncached](StateView::iterate_uncached).
+pub struct UncachedView<'a>(pub &'a dyn StateView);
+
+impl StateView for UncachedView<'_> {
+    fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        self.0.get(key)
+    }
+
+    fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
+        if reverse { self.0.iterate(range, true) } else { self.0.iterate_uncached(range) }
+    }
 }

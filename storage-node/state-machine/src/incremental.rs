@@ -18,12 +18,13 @@ use proto::internal::{BackupChange, BackupTreeNodeChange, PartitionSettings, Sav
 use proto::v1::TableRestore;
 
 use crate::change::{ChangeKind, ChangeRef, ChangeSet};
-use crate::engine::{Changes, StateError, StateIterator, StateResult, StateView};
+use crate::engine::{Changes, StateEngine, StateError, StateIterator, StateResult, StateView};
 use crate::item::StoredItem;
 use crate::keys::{self, GroupRecord};
 use crate::partition::history::{effective_retention, has_continuous_backup};
+use crate::partition::layout::SHARED_BUCKET;
 use crate::partition::restore::{RestoredItem, restored_item};
-use crate::partition::{Descriptor, Progress};
+use crate::partition::{Descriptor, ItemOrder, Progress};
 use crate::tree_nodes::StoredTreeNodes;
 use crate::watch::interest::Interest;
 use crate::watch::reader::{HistoryError, read};
@@ -31,6 +32,7 @@ use crate::watch::resume_token::RangePosition;
 
 /// The memory of a restored item or tree node in addition to its contents, which can be a few bytes.
 pub const ITEM_OVERHEAD_BYTES: usize = 256;
+const MAX_DELETE_BATCH_BYTES: usize = 1 << 20;
 
 /// The changes of a partition that are not saved yet.
 #[derive(Debug)]
@@ -224,16 +226,21 @@ impl RestoredChanges {
         self.bytes + (self.items.len() + self.tree_node_changes) * ITEM_OVERHEAD_BYTES
     }
 
-    /// Converts them to changes of the state. All earlier ones must have been written.
-    pub fn into_changes(self, view: &dyn StateView, table: TableId) -> StateResult<Changes> {
+    /// The size of the largest value or tree node.
+    pub fn largest_value_bytes(&self) -> u64 {
+        let items = self.items.values().filter_map(|changed| Some(&changed.item.as_ref()?.value));
+        let tree_nodes = self.items.values().flat_map(|changed| changed.tree_nodes.values().flatten());
+        items.chain(tree_nodes).map(|value| value.len() as u64).max().unwrap_or(0)
+    }
+
+    /// Writes them to the state, after all earlier ones.
+    pub fn write(self, state: &dyn StateEngine, owned: &Descriptor) -> StateResult<()> {
         let Self { cleared, items, .. } = self;
-        let mut changes = Changes::default();
-        for bucket in &cleared {
-            changes.delete_range(keys::data_of(table, BucketRange { first: *bucket, last: *bucket }));
-        }
+        let table = owned.table;
+        let mut changes = clear(&cleared, state, owned)?;
         for ((bucket, key), KeyChanges { item, lowest_tree_node_count, tree_nodes }) in items {
-            let record = keys::item(table, bucket, &key);
-            let before = if cleared.contains(&bucket) { None } else { view.get(&record)? };
+            let record = owned.item_record(bucket, &key);
+            let before = if cleared.contains(&bucket) { None } else { state.get(&record)? };
             let stored_tree_nodes = StoredTreeNodes { table, bucket, key: &key };
             if let Some(before) = before {
                 let before = StoredItem::decode(before).map_err(|why| {
@@ -256,7 +263,7 @@ impl RestoredChanges {
                 None => changes.delete(record),
             }
         }
-        Ok(changes)
+        state.write(changes)
     }
 
     /// Replaces or removes the item of a key, and changes its tree nodes.
@@ -284,6 +291,33 @@ impl RestoredChanges {
             }
         }
     }
+}
+
+/// The changes that remove all data of some buckets. If their items share a single order with those of other buckets,
+/// this deletes them one by one first.
+fn clear(buckets: &BTreeSet<Bucket>, state: &dyn StateEngine, owned: &Descriptor) -> StateResult<Changes> {
+    let is_partial = (1..usize::from(owned.buckets.count())).contains(&buckets.len());
+    let shared = keys::items_of(owned.table, SHARED_BUCKET);
+    let keeps_shared = is_partial && owned.layout.is(ItemOrder::Single);
+    let mut changes = Changes::default();
+    if keeps_shared {
+        let mut items = state.iterate(&shared, false)?;
+        while let Some((record, _)) = items.current() {
+            if buckets.contains(&owned.bucket_count.bucket_of_key(keys::user_key(record))) {
+                changes.delete(Bytes::copy_from_slice(record));
+            }
+            if changes.bytes() > MAX_DELETE_BATCH_BYTES {
+                state.write(std::mem::take(&mut changes))?;
+            }
+            items.advance()?;
+        }
+    }
+    for bucket in buckets {
+        let data = keys::data_of(owned.table, BucketRange { first: *bucket, last: *bucket });
+        let rest = if keeps_shared { data.starting_at(&shared.end) } else { Some(data) };
+        rest.into_iter().for_each(|range| changes.delete_range(range));
+    }
+    Ok(changes)
 }
 
 /// Continues after a gap: a restore needs a backup from after this revision.

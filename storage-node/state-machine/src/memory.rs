@@ -11,7 +11,8 @@ use bytes::{Buf, BufMut, Bytes};
 use parking_lot::RwLock;
 
 use crate::engine::{
-    Change, Changes, Export, PinnedState, StateEngine, StateError, StateIterator, StateResult, StateView,
+    Change, Changes, Export, ExportedFile, PinnedState, StateEngine, StateError, StateIterator, StateResult,
+    StateView,
 };
 use crate::keys::KeyRange;
 
@@ -182,7 +183,7 @@ impl PinnedState for MemoryPinned {
                 put(value);
             }
             match fs::write(&path, out) {
-                Ok(()) => Ok(path),
+                Ok(()) => Ok(ExportedFile { path, end: range.end }),
                 Err(why) => {
                     Err(StateError::Database { path, what: "cannot be exported", why: why.to_string() })
                 }

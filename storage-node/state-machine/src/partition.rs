@@ -27,6 +27,7 @@ pub mod patching;
 pub mod progress;
 pub mod query;
 pub mod read;
+pub mod read_set;
 pub mod removals;
 mod reorder;
 pub mod request_ids;

@@ -66,6 +66,12 @@ fn finds_stale_reads_from_any_replica() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "make test-bugs"]
+fn finds_a_prefetch_that_returns_an_old_value() -> anyhow::Result<()> {
+    is_found("prefetch-of-old-value", 1, 10)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
 fn finds_retries_that_are_applied_twice() -> anyhow::Result<()> {
     is_found("retry-as-new-write", 41, 100)
 }

@@ -1,7 +1,7 @@
 //! The numbers of keys for `INFO keyspace`.
 //!
-//! A count reads its whole table, and many clients send INFO when they connect. So callers share a count, and that
-//! of a large table is reused for a while.
+//! A large partition is estimated from its first items. That still reads megabytes, and many clients send INFO when
+//! they connect. So callers share a count, and that of a large table is reused for a while.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl KeyCounts {
             let context = Context::with_timeout(server.operations.protocol(), COUNT_TIMEOUT, Caller::System);
             let name = table.name.clone();
             tokio::spawn(async move {
-                let last = router.count(&context, name.as_str(), only_led_here).await.ok();
+                let last = router.estimate_count(&context, name.as_str(), only_led_here).await.ok();
                 state.send_replace(CountState::after(last, context.received_at.elapsed()));
             });
         }
@@ -66,7 +66,7 @@ impl CountState {
         let factor = match last {
             Some(count) if count.keys < MIN_REUSED_KEYS => 0,
             Some(_) => REUSE_FACTOR,
-            // The table is too large, or it had no leader and may soon have one.
+            // The table had no leader, and may soon have one.
             None => REUSE_FACTOR / 4,
         };
         Self { last, reused_until: Some(clock::now() + took * factor), is_running: false }

@@ -1,18 +1,22 @@
 //! The restore of one partition, step by step.
+//!
+//! A file has the items of each bucket apart, or those of all its buckets in a single order. A partition that gets
+//! such a file as a whole keeps that order, so it writes each item once, and in sequence.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use backup_store::{BackupError, BucketDigest, BucketReader, DataFileReader};
 use bytes::Bytes;
 use placement::{Bucket, BucketRange, TableId};
-use proto::internal::BackupBucket;
+use proto::internal::{BackupBucket, BackupFile};
 use proto::v1::Item;
 use state_machine::engine::{Changes, StateEngine, StateResult, StateView};
 use state_machine::incremental::{ITEM_OVERHEAD_BYTES, RestoredChanges};
 use state_machine::item::StoredItem;
 use state_machine::keys::{self, GroupRecord};
-use state_machine::partition::Descriptor;
 use state_machine::partition::restore::{RestoreMarker, restored_group, restored_item};
+use state_machine::partition::{Descriptor, ItemLayout, ItemOrder};
 
 use super::changes::ChangeReader;
 use super::table::{TableBackup, fraction_of};
@@ -50,12 +54,12 @@ struct OpenFile {
 
 struct OpenBucket {
     reader: BucketReader,
+    /// The buckets whose items it has. There are several in a single order.
+    saved_buckets: BucketRange,
     /// Its entry in the footer of the file.
     saved: BackupBucket,
     /// The restored time, by the clock of the partition.
     clock_ms: u64,
-    /// The number of items and tree nodes that were read.
-    items: u64,
 }
 
 /// The records of the next items, or the next changes, in memory.
@@ -65,7 +69,7 @@ pub(super) struct Step {
     records: Vec<(Bytes, Bytes)>,
     bytes: usize,
     /// In a restore test: the buckets that are complete after this step.
-    complete: Vec<(Bucket, BackupBucket)>,
+    complete: Vec<(BucketRange, BackupBucket)>,
     changes: RestoredChanges,
 }
 
@@ -78,6 +82,13 @@ impl Step {
 impl PartitionRestore {
     /// Continues at the position of a marker.
     pub fn new(restorer: &Restorer, target: Target, table: Arc<TableBackup>, marker: RestoreMarker) -> Self {
+        let mut target = target;
+        let first_file = table.file(target.owned.buckets.first);
+        let is_single = first_file.is_some_and(|file| saved_buckets(file, Bucket(0)) == target.owned.buckets);
+        if is_single && target.owned.has_all_buckets() && target.owned.buckets.count() > 1 {
+            target.owned.layout = ItemLayout::SINGLE;
+        }
+        let marker = RestoreMarker { owned: target.owned, ..marker };
         let has_changes = target.restore.last_increment > 0;
         let changes = || ChangeReader::new(table.catalog(), &target.restore, target.owned.buckets);
         Self {
@@ -106,23 +117,31 @@ impl PartitionRestore {
             };
             match bucket.reader.next().await? {
                 Some(items) => {
-                    bucket.items += items.len() as u64;
                     let before = step.bytes;
-                    self.add(items, bucket.clock_ms, &mut step);
+                    self.add(items, &bucket, &mut step);
                     self.bucket = Some(bucket);
                     self.throttle.take(step.bytes - before).await;
                 }
                 None => {
-                    if self.target.is_test() {
-                        step.complete.push((self.position.bucket, bucket.saved));
+                    let restored = self.own_part(bucket.saved_buckets);
+                    if self.target.is_test() && restored == bucket.saved_buckets {
+                        step.complete.push((restored, bucket.saved));
                     }
-                    self.position.bucket = Bucket(self.position.bucket.0 + 1);
+                    self.position.bucket = Bucket(restored.last.0 + 1);
                     self.position.after = None;
                 }
             }
         }
         if self.position.is_complete() && step.records.is_empty() {
             self.read_changes(&mut step.changes).await?;
+        }
+        let sizes = step.records.iter().map(|(_, value)| value.len() as u64);
+        let largest = sizes.fold(step.changes.largest_value_bytes(), u64::max);
+        self.position.largest_value_bytes = self.position.largest_value_bytes.max(largest);
+        // A write stall would also stop the other tables.
+        if let Some(rate) = self.engine.max_write_rate() {
+            let bytes = step.bytes + step.changes.bytes();
+            tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / rate as f64)).await;
         }
         Ok(step)
     }
@@ -153,28 +172,38 @@ impl PartitionRestore {
         let complete = step.complete;
         let marker = keys::group_record(self.target.group, GroupRecord::Restore);
         let is_complete = self.position.is_complete() && self.changes.is_none();
-        let position = self.position.encode();
+        let position = self.position.clone();
         let completed = is_complete.then(|| (self.target.clone(), self.table.revision()));
         let engine = Arc::clone(&self.engine);
         let folder = self.scratch.folder("restore")?;
         threads::blocking(move || -> Result<(), RestoreError> {
             // The expiry entries of a bucket follow its items. They are imported too: in the memtable, they
-            // would overlap the next file, and RocksDB would have to flush it first.
+            // would overlap the next file, and RocksDB would have to flush it first. In a single order, it is the
+            // file that would overlap, with all other records.
             records.sort_unstable();
+            let mut others = Changes::default();
+            if owned.layout.is(ItemOrder::Single) {
+                let items = records.partition_point(|(key, _)| keys::is_item(key));
+                records.drain(items..).for_each(|(key, value)| others.put(key, value));
+            }
             // Imported records are on disk at once, and the position later. After a crash in between, the
             // step is repeated with the same result.
             engine.import(&records, folder.path())?;
-            for (bucket, saved) in complete {
-                if let Some(difference) = difference(&*engine, owned, bucket, &saved)? {
-                    return Err(RestoreError::Different { bucket, difference });
+            engine.write(others)?;
+            for (buckets, saved) in complete {
+                if let Some(difference) = difference(&*engine.pin(), Descriptor { buckets, ..owned }, &saved)?
+                {
+                    return Err(RestoreError::Different { bucket: buckets.first, difference });
                 }
             }
-            let mut written = restored.into_changes(&*engine, owned.table)?;
-            written.put(marker.clone(), position);
+            restored.write(&*engine, &owned)?;
+            let mut written = Changes::default();
+            written.put(marker.clone(), position.encode());
             engine.write(written)?;
-            if let Some((Target { group, owned, replicas, restore }, revision)) = completed {
+            if let Some((Target { group, replicas, restore, .. }, revision)) = completed {
                 let mut changes = Changes::default();
-                for (key, value) in restored_group(&*engine, group, &owned, &replicas, revision, &restore)? {
+                for (key, value) in restored_group(&*engine, group, &position, &replicas, revision, &restore)?
+                {
                     changes.put(key, value);
                 }
                 changes.delete(marker);
@@ -194,12 +223,8 @@ impl PartitionRestore {
         if self.written.after.take().is_none() {
             return Ok(());
         }
-        let bucket = self.written.bucket;
         let mut changes = Changes::default();
-        changes.delete_range(keys::data_of(
-            self.target.owned.table,
-            BucketRange { first: bucket, last: bucket },
-        ));
+        changes.delete_range(keys::data_of(self.target.owned.table, self.buckets_at(self.written.bucket)));
         let marker = keys::group_record(self.target.group, GroupRecord::Restore);
         changes.put(marker, self.written.encode());
         let engine = Arc::clone(&self.engine);
@@ -215,10 +240,22 @@ impl PartitionRestore {
             false => 0,
         };
         let current = self.bucket.as_ref().map_or(0, |bucket| {
-            let bytes = self.table.bytes_of(BucketRange { first: next, last: next });
-            fraction_of(bytes, bucket.items, bucket.saved.items.saturating_add(bucket.saved.tree_nodes))
+            let bytes = self.table.bytes_of(self.own_part(bucket.saved_buckets));
+            let (read_blocks, blocks) = bucket.reader.progress();
+            fraction_of(bytes, read_blocks, blocks)
         });
         complete + current
+    }
+
+    /// The buckets that are restored together, from this one on.
+    fn buckets_at(&self, first: Bucket) -> BucketRange {
+        let saved = self.table.file(first).map(|file| saved_buckets(file, first));
+        self.own_part(saved.unwrap_or(BucketRange { first, last: first }))
+    }
+
+    fn own_part(&self, buckets: BucketRange) -> BucketRange {
+        let owned = self.target.owned.buckets;
+        BucketRange { first: buckets.first.max(owned.first), last: buckets.last.min(owned.last) }
     }
 
     async fn open_bucket(&mut self) -> Result<OpenBucket, RestoreError> {
@@ -230,20 +267,21 @@ impl PartitionRestore {
             Some(open) => open.reader,
             None => DataFileReader::open(self.table.store(), file).await?,
         };
-        let bucket = reader.buckets().iter().find(|bucket| bucket.bucket == u32::from(number.0));
+        let saved_buckets = saved_buckets(file, number);
+        let bucket = reader.buckets().iter().find(|bucket| bucket.bucket == u32::from(saved_buckets.first.0));
         let bucket = bucket.ok_or_else(missing)?;
         let opened = OpenBucket {
             reader: reader.read(bucket, self.position.after.clone()),
+            saved_buckets,
             saved: bucket.clone(),
             // The restored time may be later than that of the backup.
             clock_ms: file.clock_ms.max(self.target.restore.until_ms),
-            items: 0,
         };
         self.file = Some(OpenFile { path: file.path.clone(), reader });
         Ok(opened)
     }
 
-    fn add(&mut self, items: Vec<Item>, clock_ms: u64, step: &mut Step) {
+    fn add(&mut self, items: Vec<Item>, source: &OpenBucket, step: &mut Step) {
         if let Some((key, number)) = items.last().map(Item::backup_position) {
             // A copy, because the key shares the memory of its block.
             self.position.after = Some((Bytes::copy_from_slice(key), number));
@@ -251,12 +289,23 @@ impl PartitionRestore {
         let Target { owned, restore, .. } = &self.target;
         for item in items {
             step.bytes += item.key.len() + item.value.len();
-            let Some(restored) = restored_item(item, owned, self.position.bucket, clock_ms, restore) else {
-                continue;
-            };
+            let BucketRange { first, last } = source.saved_buckets;
+            let bucket = if first == last { first } else { owned.bucket_count.bucket_of_key(&item.key) };
+            let restored = restored_item(item, owned, bucket, source.clock_ms, restore);
+            let Some(restored) = restored.filter(|_| owned.buckets.contains(bucket)) else { continue };
             step.records.push((restored.key, restored.value));
             step.records.extend(restored.expiry.map(|entry| (entry, Bytes::new())));
         }
+    }
+}
+
+/// The buckets whose items a file has together with those of this bucket.
+fn saved_buckets(file: &BackupFile, bucket: Bucket) -> BucketRange {
+    match file.single_order {
+        true => {
+            BucketRange { first: Bucket(file.first_bucket as u16), last: Bucket(file.last_bucket as u16) }
+        }
+        false => BucketRange { first: bucket, last: bucket },
     }
 }
 
@@ -270,7 +319,7 @@ pub(super) fn count_items(
 ) -> StateResult<u64> {
     let mut count = 0;
     for bucket in buckets.iter() {
-        let mut items = view.iterate(&keys::items_of(table, bucket), false)?;
+        let mut items = view.iterate_uncached(&keys::items_of(table, bucket))?;
         while let Some((_, item)) = items.current() {
             count += u64::from(
                 StoredItem::decode_head(item).is_ok_and(|(_, deadline_ms)| deadline_ms != started_ms),
@@ -281,16 +330,11 @@ pub(super) fn count_items(
     Ok(count)
 }
 
-/// Compares a restored bucket with its entry in the backup. None: it has the same items and tree nodes.
-fn difference(
-    view: &dyn StateView,
-    owned: Descriptor,
-    bucket: Bucket,
-    saved: &BackupBucket,
-) -> StateResult<Option<String>> {
+/// Compares restored buckets with their entry in the backup. None: they have the same items and tree nodes.
+fn difference(view: &dyn StateView, part: Descriptor, saved: &BackupBucket) -> StateResult<Option<String>> {
     let mut digest = BucketDigest::default();
     let mut bytes_left = usize::MAX;
-    BucketScan::of_bucket(owned, bucket).read(view, &mut bytes_left, |_, item| digest.add(item))?;
+    BucketScan::new(part).read(view, &mut bytes_left, |item| digest.add(item))?;
     Ok(digest.difference(saved))
 }
 

@@ -6,7 +6,7 @@ use state_machine::engine::{Changes, StateEngine, StateView};
 use state_machine::keys::{self, KeyRange};
 use state_machine::meta::MetaState;
 use state_machine::meta::map_cache::apply_changes;
-use state_machine::partition::Progress;
+use state_machine::partition::{ItemOrder, Progress};
 
 use super::*;
 use crate::raft::tests::eventually;
@@ -17,11 +17,15 @@ const GROUPS: [PartitionId; 2] = [PartitionId(1), PartitionId(2)];
 
 /// A cluster of one node that restores a table with two partitions.
 fn restoring(backup: &TestBackup) -> MetaState {
+    restoring_into(backup, GROUPS.len())
+}
+
+fn restoring_into(backup: &TestBackup, partitions: usize) -> MetaState {
     let mut state = MetaState::default();
     let cluster = Bytes::from_static(&[0xcc; 16]);
     let init = InitCluster { cluster, first_node: Some(entry(1)), first_meta_replica: 1, settings: None };
     apply(&mut state, Command::InitCluster(init));
-    apply(&mut state, backup.restore_table(2, 1));
+    apply(&mut state, backup.restore_table(partitions, 1));
     state
 }
 
@@ -52,9 +56,8 @@ fn dump(host: &Host) -> BTreeMap<Bytes, Bytes> {
 /// all are complete.
 async fn restore(host: &Host, backup: &TestBackup, map: &MapCache, mut steps: usize) -> bool {
     let restorer = backup.restorer(host);
-    for group in GROUPS {
-        let target = Target::of(map, host.node.id, group).unwrap();
-        let begun = host.groups.begin_restore(group, target.owned).await.unwrap();
+    for target in GROUPS.into_iter().filter_map(|group| Target::of(map, host.node.id, group)) {
+        let begun = host.groups.begin_restore(target.group, target.owned).await.unwrap();
         let Some(marker) = begun else { continue };
         let table = restorer.table_backup(&target).await.unwrap();
         let mut partition = PartitionRestore::new(&restorer, target, table, marker).with_small_steps();
@@ -109,6 +112,48 @@ async fn a_crash_after_any_step_does_not_change_the_result() {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_order_stays_in_one_partition_and_is_divided_among_several() {
+    let restored = async |backup: &TestBackup, partitions, steps_before_crash| {
+        let map = map_of(&restoring_into(backup, partitions));
+        let mut host = Host::start(1, &Arc::default()).await;
+        restore(&host, backup, &map, steps_before_crash).await;
+        host.state.flush().unwrap();
+        host.crash().await;
+        assert!(restore(&host, backup, &map, usize::MAX).await);
+        let layout = crate::raft::groups::descriptor_in(GROUPS[0], &*host.state).unwrap().unwrap().layout;
+        let largest = Progress::read(&*host.state, GROUPS[0]).unwrap().largest_value_bytes;
+        let mut records = dump(&host);
+        records.retain(|key, _| keys::table_of(key) != Some(TableId(0)));
+        if partitions == 1 {
+            assert_eq!(records.values().map(|value| value.len() as u64).max(), Some(largest));
+        }
+        host.stop().await;
+        (records, layout.target())
+    };
+    let (by_bucket, order) = restored(&TestBackup::write().await, 1, 0).await;
+    assert_eq!(order, ItemOrder::ByBucket);
+    let in_first_bucket =
+        |(key, value): (&Bytes, &Bytes)| match keys::table_of(key).filter(|_| keys::is_item(key)) {
+            Some(table) => (keys::item(table, placement::Bucket(0), keys::user_key(key)), value.clone()),
+            None => (key.clone(), value.clone()),
+        };
+    let single = by_bucket.iter().map(in_first_bucket).collect();
+
+    let backup = TestBackup::write_in(true).await;
+    let expected = [(1, (single, ItemOrder::Single)), (2, (by_bucket, ItemOrder::ByBucket))];
+    for (partitions, expected) in expected {
+        for steps in [0, 1, 3] {
+            assert!(
+                restored(&backup, partitions, steps).await == expected,
+                "{partitions} partitions, {steps} steps"
+            );
+        }
+    }
+    let (_, order) = restored(&backup.for_test(), 1, 1).await;
+    assert_eq!(order, ItemOrder::Single, "a restore test compares it as a whole");
 }
 
 /// Their records need far more memory than their keys and values, which have about twelve bytes here.

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use backup_store::{Catalog, DataFileEncoder};
 use proto::internal::BackupFile;
 use state_machine::engine::StateResult;
+use state_machine::partition::ItemOrder;
 
 use super::node_backup::{NodeBackup, SaveError};
 use super::partition::PinnedPartition;
@@ -31,9 +32,8 @@ impl ItemReader {
     fn encode_next(&mut self) -> StateResult<bool> {
         let mut bytes_left = STEP_BYTES;
         while let Some(scan) = self.rest.front_mut() {
-            if scan.read(&*self.partition.state, &mut bytes_left, |bucket, item| {
-                self.encoder.add(bucket.0, item);
-            })? {
+            let bucket = scan.first_bucket();
+            if scan.read(&*self.partition.state, &mut bytes_left, |item| self.encoder.add(bucket.0, item))? {
                 return Ok(true);
             }
             self.rest.pop_front();
@@ -65,6 +65,7 @@ impl NodeBackup {
             moment: partition.moment.clone(),
             writes_held: partition.writes_held,
             changed_ms: partition.changed_ms,
+            single_order: !partition.owned.layout.is(ItemOrder::ByBucket),
             ..BackupFile::default()
         };
         let mut reader = ItemReader {
@@ -72,7 +73,10 @@ impl NodeBackup {
             rest: BucketScan::all_of(partition.part()).into(),
             encoder: DataFileEncoder::new(catalog.store(), entry),
         };
-        let mut upload = catalog.store().upload(&path);
+        let pinned = partition.clone();
+        let bytes =
+            threads::blocking(move || buckets.iter().map(|bucket| pinned.approximate_bytes(bucket)).sum());
+        let mut upload = catalog.store().upload_of_size(&path, bytes.await);
         let mut has_more = true;
         let mut written = 0;
         while has_more {

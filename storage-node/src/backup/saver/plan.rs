@@ -4,24 +4,22 @@ use placement::{Bucket, BucketRange};
 
 /// The usual size of a file. A single bucket is never divided.
 const FILE_BYTES: u64 = 1 << 30;
-/// In a single order, each file reads all items of the table. So there are fewer of them.
-const SINGLE_ORDER_FILE_BYTES: u64 = 4 << 30;
-/// Its buckets share a buffer. With more of them, their blocks would be too small.
-const MAX_SINGLE_ORDER_BUCKETS: u16 = 64;
 
 /// Plans files for some buckets. Returns their buckets and sizes, in order. Runs of the previous
 /// backup stay as they are unless they have become too large, because unchanged files are not saved
-/// again.
+/// again. A single order is one file, because each would read all its items.
 pub(super) fn plan(
     buckets: BucketRange,
     is_by_bucket: bool,
     bytes_of: impl Fn(Bucket) -> u64,
     previous: &[BucketRange],
 ) -> Vec<(BucketRange, u64)> {
-    let file_bytes = if is_by_bucket { FILE_BYTES } else { SINGLE_ORDER_FILE_BYTES };
+    if !is_by_bucket {
+        return vec![(buckets, buckets.iter().map(bytes_of).sum())];
+    }
     let is_kept = |run: &&BucketRange| {
         let is_inside = buckets.contains(run.first) && buckets.contains(run.last);
-        is_inside && run.iter().map(&bytes_of).sum::<u64>() <= 2 * file_bytes
+        is_inside && run.iter().map(&bytes_of).sum::<u64>() <= 2 * FILE_BYTES
     };
     let kept: Vec<BucketRange> = previous.iter().filter(is_kept).copied().collect();
     let kept_run = |bucket: Bucket| kept.iter().find(|run| run.contains(bucket));
@@ -31,9 +29,7 @@ pub(super) fn plan(
         let bytes = bytes_of(bucket);
         match files.last_mut() {
             Some((file, size))
-                if run == kept_run(file.first)
-                    && (run.is_some() || *size + bytes <= file_bytes)
-                    && (is_by_bucket || file.count() < MAX_SINGLE_ORDER_BUCKETS) =>
+                if run == kept_run(file.first) && (run.is_some() || *size + bytes <= FILE_BYTES) =>
             {
                 file.last = bucket;
                 *size += bytes;
@@ -50,6 +46,11 @@ mod tests {
 
     fn run(first: u16, last: u16) -> BucketRange {
         BucketRange { first: Bucket(first), last: Bucket(last) }
+    }
+
+    #[test]
+    fn a_single_order_is_one_file_of_any_size() {
+        assert_eq!(plan(run(0, 127), false, |_| 1 << 30, &[run(0, 7)]), [(run(0, 127), 128 << 30)]);
     }
 
     #[test]

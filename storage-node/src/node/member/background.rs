@@ -93,7 +93,8 @@ impl Member {
 
     pub(super) fn start_file_tasks(&self, node: &Arc<Node>, files: Arc<dyn StateFiles>) {
         self.tasks
-            .spawn("blob files", maintenance::collect_garbage(Arc::clone(&files), Arc::clone(&node.disk)));
+            .spawn("state options", maintenance::tune_state(Arc::clone(&files), Arc::clone(&node.disk)));
+        self.tasks.spawn("blob files", maintenance::find_garbage(Arc::clone(&files), Arc::clone(&node.disk)));
         let opener = Arc::clone(node);
         let repair = Repair {
             node: self.node,

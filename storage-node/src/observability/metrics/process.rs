@@ -139,6 +139,12 @@ pub fn peak_resident_bytes() -> Option<u64> {
     status_bytes("VmHWM:")
 }
 
+/// The bytes that the process has read from disks, without hits in the page cache. Only available on Linux.
+pub fn disk_read_bytes() -> Option<u64> {
+    let counters = std::fs::read_to_string("/proc/self/io").ok()?;
+    counters.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
+}
+
 fn status_bytes(label: &str) -> Option<u64> {
     // The line reads `VmRSS:     12345 kB`, where kB means 1024 bytes.
     let status = std::fs::read_to_string("/proc/self/status").ok()?;

@@ -18,10 +18,13 @@ use state_machine::partition::history::{
 };
 use state_machine::partition::indexes::read_record;
 use state_machine::partition::layout::SHARED_BUCKET;
+use state_machine::partition::read_set::ReadSet;
 use state_machine::partition::sessions::SessionUsage;
 use state_machine::partition::{CommandResult, ItemOrder};
 
 use super::{Group, GroupError};
+use crate::memory::{Purpose, UserId};
+use crate::seams::threads;
 
 /// The maximum number of items that one entry removes.
 const MAX_EXPIRED_ITEMS: usize = 1000;
@@ -91,8 +94,13 @@ impl Group {
     async fn expire_between(&self, from_ms: u64, now_ms: u64) -> Result<u64, GroupError> {
         // A later merge records the deadlines of its buckets.
         let Some(descriptor) = &self.applied.descriptor() else { return Ok(u64::MAX) };
-        let keys = due_keys(&*self.engine, descriptor, &(from_ms..=now_ms), MAX_EXPIRED_ITEMS)?;
+        let search = || due_keys(&*self.engine, descriptor, &(from_ms..=now_ms), MAX_EXPIRED_ITEMS);
+        let keys = if self.engine.has_slow_reads() { threads::block_in_place(search) } else { search() }?;
         if !keys.is_empty() {
+            let reads = |owned| ReadSet::of_keys(owned, keys.iter().cloned());
+            if let Some(prefetch) = self.prefetch(UserId::SYSTEM, Purpose::Writes, reads) {
+                prefetch.await;
+            }
             let result = self.propose(WriteRequest::Expire(keys), None).await?;
             if !matches!(result, CommandResult::Operation(response) if response.content.is_none()) {
                 return Err(GroupError::Rejected("the partition is frozen, or an item is damaged"));

@@ -127,6 +127,7 @@ impl Group {
         machine.set_counters(metrics.entries_applied.clone(), Arc::clone(&entries.recent_writes));
         machine.set_ownership(ownership);
         machine.set_log(log.clone());
+        machine.set_pools(pools.clone());
         if let Some(split_children) = split_children {
             machine.set_split_children(split_children);
         }

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use placement::{Epoch, NodeId, PartitionId};
 use prost::Message;
 use proto::internal::{FetchSnapshotRequest, SnapshotHead};
@@ -31,7 +32,7 @@ use crate::raft::health::Health;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
 use crate::raft::log::error::LogError;
 use crate::raft::network::snapshot_fetch::{IncomingSnapshot, SnapshotStream};
-use crate::raft::network::snapshot_files::{ReceivedFiles, SnapshotFileIterator, SnapshotSource};
+use crate::raft::network::snapshot_files::{ReceivedFiles, SnapshotFileIterator, SnapshotSource, export};
 use crate::raft::network::wire;
 use crate::raft::raft_state_machine::{applied_in, meta_of};
 use crate::raft::type_config::{LogId, SnapshotMeta};
@@ -303,8 +304,7 @@ impl SnapshotSource for PinnedCopy {
         self.owned
     }
 
-    fn files(&self, folder: &Path) -> io::Result<SnapshotFileIterator> {
-        let files = Arc::clone(&self.pinned).export(self.ranges.clone(), folder);
-        Ok(Box::new(files.map(|file| Ok(file?))))
+    fn files(&self, folder: &Path, from: &Bytes) -> io::Result<SnapshotFileIterator> {
+        Ok(export(&self.pinned, self.ranges.clone(), folder, from))
     }
 }

@@ -199,12 +199,18 @@ impl Shared {
             return SnapshotOfferResponse::default();
         }
         let Route { group, to, .. } = route;
-        let admitted =
-            match self.replicas.endpoint(group, to).is_some() || self.replicas.record_offer(group, to) {
-                true => self.snapshot_admission.reserve(route, offer.bytes).map_err(|none| none.to_string()),
-                false => Err(replica_not_found(route)),
-            };
-        SnapshotOfferResponse { rejection: admitted.err().unwrap_or_default() }
+        if self.replicas.endpoint(group, to).is_none() && !self.replicas.record_offer(group, to) {
+            return SnapshotOfferResponse { rejection: replica_not_found(route), kept_files: 0 };
+        }
+        let admission = &self.snapshot_admission;
+        let (_, kept_bytes) = admission.interrupted.progress(route, offer.transfer);
+        let rejection = admission.reserve(route, offer.bytes.saturating_sub(kept_bytes)).err();
+        // The previous attempt may have ended only just before the reservation.
+        let (kept_files, _) = admission.interrupted.progress(route, offer.transfer);
+        SnapshotOfferResponse {
+            rejection: rejection.map(|why| why.to_string()).unwrap_or_default(),
+            kept_files,
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use placement::PartitionId;
 use tokio::time::Instant;
 
 use super::connection::Route;
+use super::interrupted_snapshots::InterruptedSnapshots;
 use crate::seams::clock;
 use crate::storage::disk::DiskMonitor;
 
@@ -43,6 +44,7 @@ pub struct SnapshotAdmission {
     shortages: Mutex<BTreeMap<PartitionId, (u64, Instant)>>,
     /// When the last warning about missing disk space was logged.
     last_warning: Mutex<Option<Instant>>,
+    pub(super) interrupted: Arc<InterruptedSnapshots>,
 }
 
 struct Reservation {
@@ -68,6 +70,7 @@ impl SnapshotAdmission {
             reservations: Mutex::default(),
             shortages: Mutex::default(),
             last_warning: Mutex::default(),
+            interrupted: Arc::default(),
         })
     }
 
@@ -80,7 +83,7 @@ impl SnapshotAdmission {
         let others: u64 = reservations.values().map(|reservation| reservation.bytes).sum();
         if !reservations.contains_key(&route) && !self.disk.has_room_for_replica(others.saturating_add(bytes))
         {
-            if reservations.is_empty() {
+            if reservations.is_empty() && self.interrupted.is_empty() {
                 self.shortages.lock().insert(PartitionId(route.group), (bytes, clock::now()));
             }
             self.warn_no_space(route, bytes);

@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use placement::NodeId;
 use proto::internal::{FetchSnapshotRequest, SnapshotChunk, SnapshotHead};
@@ -39,7 +40,8 @@ pub struct IncomingSnapshot {
 impl IncomingSnapshot {
     /// Receives its files.
     pub async fn receive(mut self) -> Result<ReceivedFiles, Status> {
-        self.receiver.receive(&mut self.pieces).await
+        let mut files = self.receiver.empty_folder().await?;
+        self.receiver.receive(&mut self.pieces, &mut files).await.map(|()| files)
     }
 }
 
@@ -105,7 +107,8 @@ impl Peers {
         let scratch = Arc::clone(&self.shared.scratch);
         threads::blocking(move || {
             let folder = Arc::new(scratch.folder("export")?);
-            let files = source.files(folder.path())?.collect::<io::Result<_>>()?;
+            let files = source.files(folder.path(), &Bytes::new())?;
+            let files = files.map(|file| Ok(file?.path)).collect::<io::Result<_>>()?;
             Ok(ReceivedFiles::new(files, folder))
         })
         .await

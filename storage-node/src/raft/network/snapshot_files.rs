@@ -5,6 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use state_machine::engine::{ExportedFile, PinnedState};
+use state_machine::keys::KeyRange;
 use state_machine::partition::Descriptor;
 
 use super::scratch::ScratchFolder;
@@ -20,7 +23,7 @@ pub enum SnapshotFiles {
 }
 
 /// Creates files one by one. It may block.
-pub type SnapshotFileIterator = Box<dyn Iterator<Item = io::Result<PathBuf>> + Send>;
+pub type SnapshotFileIterator = Box<dyn Iterator<Item = io::Result<ExportedFile>> + Send>;
 
 /// A state that can be written to files.
 pub trait SnapshotSource: Send + Sync {
@@ -31,8 +34,19 @@ pub trait SnapshotSource: Send + Sync {
     fn descriptor(&self) -> Option<Descriptor>;
 
     /// Writes the files into an empty folder, in the order in which they are sent. Each has at most
-    /// 64 MiB.
-    fn files(&self, folder: &Path) -> io::Result<SnapshotFileIterator>;
+    /// 64 MiB. `from` is empty, or the end of the last file that is not needed again.
+    fn files(&self, folder: &Path, from: &Bytes) -> io::Result<SnapshotFileIterator>;
+}
+
+/// The files of a source that consists of these ranges, which are in ascending order.
+pub fn export(
+    pinned: &Arc<dyn PinnedState>,
+    ranges: Vec<KeyRange>,
+    folder: &Path,
+    from: &Bytes,
+) -> SnapshotFileIterator {
+    let rest = ranges.into_iter().filter_map(|range| range.starting_at(from)).collect();
+    Box::new(Arc::clone(pinned).export(rest, folder).map(|file| Ok(file?)))
 }
 
 /// Files from a peer. Their lengths and checksums are verified, and they are synced. They are
@@ -40,12 +54,26 @@ pub trait SnapshotSource: Send + Sync {
 #[derive(Debug)]
 pub struct ReceivedFiles {
     files: Vec<PathBuf>,
-    _folder: Arc<ScratchFolder>,
+    folder: Arc<ScratchFolder>,
 }
 
 impl ReceivedFiles {
     pub(in crate::raft) fn new(files: Vec<PathBuf>, folder: Arc<ScratchFolder>) -> Self {
-        Self { files, _folder: folder }
+        Self { files, folder }
+    }
+
+    pub(super) fn folder(&self) -> &Arc<ScratchFolder> {
+        &self.folder
+    }
+
+    /// Adds a complete file of the folder.
+    pub(super) fn push(&mut self, file: PathBuf) {
+        self.files.push(file);
+    }
+
+    /// The size of the files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.files.iter().map(|path| size_of(path)).sum()
     }
 
     /// The files, in the order in which they were sent.
@@ -66,7 +94,7 @@ impl SnapshotFiles {
     pub(super) fn approximate_bytes(&self) -> u64 {
         match self {
             Self::Lazy(source) => source.approximate_bytes(),
-            Self::Received(received) => received.files.iter().map(|path| size_of(path)).sum(),
+            Self::Received(received) => received.bytes(),
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Receives a snapshot from a peer file by file, and has a replica install it.
 
-use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +11,8 @@ use openraft::raft::{AppendEntriesRequest, AppendError};
 use placement::NodeId;
 use proto::internal::snapshot_chunk::Chunk;
 use proto::internal::{SnapshotChunk, SnapshotFile, SnapshotHead, SnapshotResponse};
-use tonic::{Request, Response, Status, Streaming};
+use scopeguard::ScopeGuard;
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::connection::Route;
 use super::counters::Counters;
@@ -32,6 +32,9 @@ const MAX_FILES: usize = 65_536;
 /// The number of bytes that are written between syncs. With more, a slow disk would block for so
 /// long that the sender times out.
 const SYNC_INTERVAL_BYTES: u64 = 4 << 20;
+/// A transfer does not continue after these. A broken connection has one of several other codes.
+const FINAL_CODES: [Code; 4] =
+    [Code::InvalidArgument, Code::DataLoss, Code::Aborted, Code::ResourceExhausted];
 
 /// Receives snapshots from peers.
 pub struct SnapshotReceiver {
@@ -76,9 +79,10 @@ impl SnapshotReceiver {
         if running.is_none() && !self.replicas.record_offer(group, to_replica) {
             return Err(not_here());
         }
-        let permit = self.admission.begin(Route { group, from: from_replica, to: to_replica });
-        let _permit = permit.map_err(|none| Status::resource_exhausted(none.to_string()))?;
-        let files = self.files.receive(&mut pieces).await?;
+        let route = Route { group, from: from_replica, to: to_replica };
+        let _permit =
+            self.admission.begin(route).map_err(|none| Status::resource_exhausted(none.to_string()))?;
+        let files = self.receive_files(route, &head, &mut pieces).await?;
         // The node may have been removed during the transfer.
         self.check_sender(&from_node)?;
         let vote = if let Some(endpoint) = running {
@@ -90,6 +94,32 @@ impl SnapshotReceiver {
         };
         let vote = vote.map_err(Status::internal)?;
         Ok(Response::new(SnapshotResponse { vote: Some(wire::encode_vote(&vote)) }))
+    }
+
+    /// Continues after the files of an earlier attempt. If the connection breaks, the complete files are kept.
+    async fn receive_files(
+        &self,
+        route: Route,
+        head: &SnapshotHead,
+        pieces: &mut Streaming<SnapshotChunk>,
+    ) -> Result<ReceivedFiles, Status> {
+        let interrupted = &self.admission.interrupted;
+        let files = match interrupted.take(route, head.transfer) {
+            Some(kept) => kept,
+            None => self.files.empty_folder().await?,
+        };
+        if files.files().len() != head.kept_files as usize {
+            return Err(Status::failed_precondition("the first files of the snapshot are no longer here"));
+        }
+        // The server cancels this call if it notices the broken connection first.
+        let mut files = scopeguard::guard(files, |files| interrupted.keep(route, head.transfer, files));
+        match self.files.receive(pieces, &mut files).await {
+            Err(broken) if !FINAL_CODES.contains(&broken.code()) => Err(broken),
+            outcome => {
+                let files = ScopeGuard::into_inner(files);
+                outcome.map(|()| files)
+            }
+        }
     }
 
     /// Rejects the snapshot of a removed node.
@@ -129,29 +159,34 @@ impl FileReceiver {
         }
     }
 
-    /// Receives all messages after the first one.
-    pub async fn receive(&self, pieces: &mut Streaming<SnapshotChunk>) -> Result<ReceivedFiles, Status> {
+    pub async fn empty_folder(&self) -> Result<ReceivedFiles, Status> {
         let scratch = Arc::clone(&self.scratch);
-        let folder =
-            Arc::new(threads::blocking(move || scratch.folder("receive")).await.map_err(storage_error)?);
-        let mut names = HashSet::new();
-        let mut paths = Vec::new();
+        let folder = threads::blocking(move || scratch.folder("receive")).await.map_err(storage_error)?;
+        Ok(ReceivedFiles::new(Vec::new(), Arc::new(folder)))
+    }
+
+    /// Receives all messages after the first one. Each file is added to `files` once it is complete.
+    pub async fn receive(
+        &self,
+        pieces: &mut Streaming<SnapshotChunk>,
+        files: &mut ReceivedFiles,
+    ) -> Result<(), Status> {
         let mut open: Option<OpenFile> = None;
         loop {
             match self.next(pieces).await? {
                 Some(Chunk::File(announced)) => {
-                    finish(open.take()).await?;
-                    if !is_file_name(&announced.name) || !names.insert(announced.name.clone()) {
+                    finish(open.take(), files).await?;
+                    let path = files.folder().path().join(&announced.name);
+                    if !is_file_name(&announced.name) || files.files().contains(&path) {
                         return Err(Status::invalid_argument(
                             "a file of the snapshot has an invalid or duplicate name",
                         ));
                     }
-                    if paths.len() >= MAX_FILES {
+                    if files.files().len() >= MAX_FILES {
                         return Err(Status::invalid_argument("the snapshot has too many files"));
                     }
-                    paths.push(folder.path().join(&announced.name));
-                    open =
-                        Some(OpenFile::create(announced, Arc::clone(&folder), self.scratch.cipher()).await?);
+                    let folder = Arc::clone(files.folder());
+                    open = Some(OpenFile::create(announced, path, folder, self.scratch.cipher()).await?);
                 }
                 // The sender is still creating a file.
                 Some(Chunk::Data(data)) if data.is_empty() => {}
@@ -163,11 +198,14 @@ impl FileReceiver {
                     open = Some(file.write(data).await?);
                 }
                 Some(Chunk::End(end)) => {
-                    finish(open.take()).await?;
-                    if end.files as usize != paths.len() {
+                    finish(open.take(), files).await?;
+                    if end.files as usize != files.files().len() {
                         return Err(Status::data_loss("the snapshot is incomplete: files are missing"));
                     }
-                    return sync_folder(folder, paths).await;
+                    let folder = Arc::clone(files.folder());
+                    return threads::blocking(move || sync_folder(folder.path()))
+                        .await
+                        .map_err(storage_error);
                 }
                 Some(Chunk::Head(_)) => {
                     return Err(Status::invalid_argument("the snapshot has a second head"));
@@ -181,6 +219,7 @@ impl FileReceiver {
 /// A file that is being received.
 struct OpenFile {
     announced: SnapshotFile,
+    path: PathBuf,
     file: DataFile,
     written: u64,
     crc32c: u32,
@@ -189,20 +228,22 @@ struct OpenFile {
 impl OpenFile {
     async fn create(
         announced: SnapshotFile,
+        path: PathBuf,
         folder: Arc<ScratchFolder>,
         cipher: Option<&Cipher>,
     ) -> Result<Self, Status> {
         let cipher = cipher.cloned();
-        let path = folder.path().join(&announced.name);
         let create = move || {
-            let file = DataFile::create(&path, cipher.as_ref());
+            // An interrupted attempt may have left a part of it.
+            let _ = std::fs::remove_file(&path);
+            let file = DataFile::create(&path, cipher.as_ref()).map(|file| (file, path));
             // Dropping the last reference deletes the folder. If that happened while the file is
             // created, the file could remain.
             drop(folder);
             file
         };
-        let file = threads::blocking(create).await.map_err(storage_error)?;
-        Ok(Self { announced, file, written: 0, crc32c: 0 })
+        let (file, path) = threads::blocking(create).await.map_err(storage_error)?;
+        Ok(Self { announced, path, file, written: 0, crc32c: 0 })
     }
 
     async fn write(mut self, data: Bytes) -> Result<Self, Status> {
@@ -225,8 +266,8 @@ impl OpenFile {
 }
 
 /// Checks the length and the checksum of a file and syncs it.
-async fn finish(file: Option<OpenFile>) -> Result<(), Status> {
-    let Some(OpenFile { announced, file, written, crc32c }) = file else { return Ok(()) };
+async fn finish(file: Option<OpenFile>, files: &mut ReceivedFiles) -> Result<(), Status> {
+    let Some(OpenFile { announced, path, file, written, crc32c }) = file else { return Ok(()) };
     if written != announced.bytes {
         return Err(Status::data_loss(format!("{} is shorter than announced", announced.name)));
     }
@@ -236,16 +277,13 @@ async fn finish(file: Option<OpenFile>) -> Result<(), Status> {
             announced.name, announced.crc32c
         )));
     }
-    threads::blocking(move || file.sync_all()).await.map_err(storage_error)
+    threads::blocking(move || file.sync_all()).await.map_err(storage_error)?;
+    files.push(path);
+    Ok(())
 }
 
-async fn sync_folder(folder: Arc<ScratchFolder>, paths: Vec<PathBuf>) -> Result<ReceivedFiles, Status> {
-    threads::blocking(move || {
-        File::open(folder.path())?.sync_all()?;
-        Ok(ReceivedFiles::new(paths, folder))
-    })
-    .await
-    .map_err(storage_error)
+fn sync_folder(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
 }
 
 fn storage_error(error: io::Error) -> Status {

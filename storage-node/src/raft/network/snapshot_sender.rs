@@ -2,6 +2,9 @@
 //!
 //! Files are created one by one, each after the previous one was sent. Each file is unlinked once
 //! it is open. So a partition can be moved away from a disk that is nearly full.
+//!
+//! If the connection breaks, the sender offers the same state again, and continues after the files that the
+//! receiver has kept.
 
 use std::fs;
 use std::io::{self, Read};
@@ -15,10 +18,12 @@ use placement::NodeId;
 use proto::internal::message::Body;
 use proto::internal::snapshot_chunk::Chunk;
 use proto::internal::{SnapshotChunk, SnapshotEnd, SnapshotFile, SnapshotHead, SnapshotOffer};
-use tokio::sync::mpsc;
+use state_machine::engine::ExportedFile;
+use tokio::sync::{SemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::connection::{ConnectionKind, Route};
+use super::interrupted_snapshots::RESUME_TIMEOUT;
 use super::peer_stream::CallError;
 use super::peers::{Peer, Shared};
 use super::rpc;
@@ -27,7 +32,7 @@ use super::snapshot_files::{SnapshotFileIterator, SnapshotFiles};
 use super::snapshot_transfers::SnapshotTransfer;
 use super::wire;
 use crate::raft::type_config::{SnapshotMeta, Vote};
-use crate::seams::threads;
+use crate::seams::{clock, runtime, threads};
 
 /// The number of pieces that are buffered for the connection. A piece has at most 1 MiB, so this
 /// limits the memory for one snapshot.
@@ -35,6 +40,8 @@ pub(super) const MAX_BUFFERED_PIECES: usize = 4;
 
 /// How often an admission is renewed within its timeout.
 const RENEWALS_PER_TIMEOUT: u32 = 4;
+/// The time between two offers after a broken connection.
+const RESUME_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a snapshot could not be sent.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +76,30 @@ pub(super) struct SnapshotSender {
     pub piece: usize,
 }
 
+/// What all attempts to send one snapshot share.
+struct Transfer {
+    offer: SnapshotOffer,
+    snapshot: SnapshotFiles,
+    /// The end and the size of each file that was sent.
+    sent: Vec<(Bytes, u64)>,
+}
+
+impl Transfer {
+    fn new(snapshot: SnapshotFiles, bytes: u64) -> Self {
+        let offer = SnapshotOffer { bytes, withdrawn: false, transfer: runtime::random_u64() };
+        Self { offer, snapshot, sent: Vec::new() }
+    }
+
+    /// Prepares the files after those that were sent. The result may block.
+    fn remaining_files(&self, scratch: &Arc<Scratch>) -> impl FnOnce() -> io::Result<RemainingFiles> + use<> {
+        let snapshot = self.snapshot.clone();
+        let scratch = Arc::clone(scratch);
+        let skipped = self.sent.len();
+        let from = self.sent.last().map(|(end, _)| end.clone()).unwrap_or_default();
+        move || RemainingFiles::begin(snapshot, scratch, skipped, &from)
+    }
+}
+
 impl SnapshotSender {
     /// Sends a snapshot. Returns the receiver's vote after the installation, or at once if that
     /// vote is higher.
@@ -80,18 +111,63 @@ impl SnapshotSender {
     ) -> Result<Vote, SendError> {
         let shared = self.shared();
         let bytes = snapshot.approximate_bytes();
-        let descriptor = snapshot.descriptor().map(|owned| owned.to_message());
+        let mut transfer = Transfer::new(snapshot, bytes);
         // First, so that a peer that is down or accepts no snapshot does not use up the local
         // limit.
-        self.offer(bytes).await?;
-        let Ok(_turn) = shared.outgoing_snapshots.try_acquire() else {
+        self.offer(transfer.offer).await?;
+        let Ok(mut turn) = shared.outgoing_snapshots.try_acquire() else {
             // Raft retries with its current state. A snapshot that waited here would be outdated.
             self.withdraw().await;
             return Err(self.not_admitted("this node is sending the maximum number of snapshots"));
         };
-        // The transfer lasts until the snapshot is installed.
-        let transfer = shared.snapshot_transfers.begin(self.route, bytes);
-        let (first, rest) = self.first_file(snapshot, bytes).await?;
+        // It lasts until the snapshot is installed.
+        let progress = shared.snapshot_transfers.begin(self.route, bytes);
+        loop {
+            let skipped = transfer.sent.len();
+            let error = match self.attempt(vote, meta, &mut transfer, &progress).await {
+                Err(error @ (SendError::Rejected { .. } | SendError::Stalled(_))) => error,
+                outcome => return outcome,
+            };
+            // Other snapshots need not wait for a peer that may be down.
+            drop(turn);
+            let may_have_more = transfer.sent.len() > skipped;
+            let resumed = if may_have_more { self.offer_again(transfer.offer).await } else { None };
+            let Some((kept_files, next_turn)) = resumed else { return Err(error) };
+            if kept_files <= skipped || kept_files > transfer.sent.len() {
+                self.withdraw().await;
+                return Err(error);
+            }
+            tracing::info!(group = self.route.group, to = self.route.to, kept_files, %error, "a snapshot continues");
+            transfer.sent.truncate(kept_files);
+            progress.set_sent(transfer.sent.iter().map(|(_, bytes)| bytes).sum());
+            turn = next_turn;
+        }
+    }
+
+    /// Waits until both nodes admit the snapshot again. Returns the number of files that the peer has kept.
+    async fn offer_again(&self, offer: SnapshotOffer) -> Option<(usize, SemaphorePermit<'_>)> {
+        let deadline = clock::now() + RESUME_TIMEOUT;
+        while clock::now() < deadline {
+            if let Ok(kept_files) = self.offer(offer).await
+                && let Ok(turn) = self.shared().outgoing_snapshots.try_acquire()
+            {
+                return Some((kept_files, turn));
+            }
+            tokio::time::sleep(RESUME_INTERVAL).await;
+        }
+        None
+    }
+
+    /// Sends the remaining files over a new connection.
+    async fn attempt(
+        &self,
+        vote: Vote,
+        meta: &SnapshotMeta,
+        transfer: &mut Transfer,
+        progress: &SnapshotTransfer<'_>,
+    ) -> Result<Vote, SendError> {
+        let shared = self.shared();
+        let (first, rest) = self.first_file(transfer).await?;
         let address = shared.addresses.peer_address(self.peer.node());
         let address = address.ok_or_else(|| self.rejected("its address is unknown"))?;
         let channel =
@@ -104,8 +180,10 @@ impl SnapshotSender {
             vote: Some(wire::encode_vote(&vote)),
             meta: wire::encode_snapshot_meta(meta),
             from_node: shared.identity.node.to_bytes().to_vec().into(),
-            descriptor,
-            bytes,
+            descriptor: transfer.snapshot.descriptor().map(|owned| owned.to_message()),
+            bytes: transfer.offer.bytes,
+            transfer: transfer.offer.transfer,
+            kept_files: transfer.sent.len() as u32,
         };
         let (pieces, receiver) = mpsc::channel(MAX_BUFFERED_PIECES);
         let mut client = rpc::client(channel);
@@ -116,7 +194,7 @@ impl SnapshotSender {
             called = &mut call => called,
             fed = async {
                 self.send_piece(&pieces, Chunk::Head(head)).await?;
-                self.send_files(&transfer, first, rest, pieces).await
+                self.send_files(transfer, progress, first, rest, pieces).await
             } => {
                 fed?;
                 let timeout = shared.settings.install_timeout;
@@ -138,12 +216,12 @@ impl SnapshotSender {
         let Ok(_turn) = shared.outgoing_snapshots.try_acquire() else {
             return Err(self.not_admitted("this node is sending the maximum number of snapshots"));
         };
-        let transfer = shared.snapshot_transfers.begin(self.route, head.bytes);
+        let progress = shared.snapshot_transfers.begin(self.route, head.bytes);
+        let mut transfer = Transfer::new(snapshot, head.bytes);
         self.send_piece(&pieces, Chunk::Head(head)).await?;
-        let scratch = Arc::clone(&shared.scratch);
-        let all = threads::blocking(move || RemainingFiles::begin(snapshot, scratch)).await;
+        let all = threads::blocking(transfer.remaining_files(&shared.scratch)).await;
         let (first, rest) = self.next_file(all.map_err(SendError::Files)?, &pieces).await?;
-        self.send_files(&transfer, first, rest, pieces).await
+        self.send_files(&mut transfer, &progress, first, rest, pieces).await
     }
 
     fn shared(&self) -> &Arc<Shared> {
@@ -161,20 +239,19 @@ impl SnapshotSender {
     /// Creates the first file, and renews the admission at the peer meanwhile.
     async fn first_file(
         &self,
-        snapshot: SnapshotFiles,
-        bytes: u64,
+        transfer: &Transfer,
     ) -> Result<(Option<PreparedFile>, RemainingFiles), SendError> {
         let rejected = async {
             loop {
                 tokio::time::sleep(self.shared().settings.snapshot_timeout / RENEWALS_PER_TIMEOUT).await;
                 // A failed renewal is repeated.
-                if let Err(rejected @ SendError::NotAdmitted { .. }) = self.offer(bytes).await {
+                if let Err(rejected @ SendError::NotAdmitted { .. }) = self.offer(transfer.offer).await {
                     return rejected;
                 }
             }
         };
-        let scratch = Arc::clone(&self.shared().scratch);
-        let first = threads::background(move || RemainingFiles::begin(snapshot, scratch)?.next());
+        let remaining = transfer.remaining_files(&self.shared().scratch);
+        let first = threads::background(move || remaining()?.next());
         let first = tokio::select! {
             first = first => first,
             rejected = rejected => return Err(rejected),
@@ -205,16 +282,17 @@ impl SnapshotSender {
 
     /// Releases the admission at the peer. If the message is lost, the admission expires.
     async fn withdraw(&self) {
-        let _ = self.send_offer(SnapshotOffer { bytes: 0, withdrawn: true }).await;
+        let _ = self.send_offer(SnapshotOffer { withdrawn: true, ..SnapshotOffer::default() }).await;
     }
 
-    /// Offers the peer a snapshot of about this size. Returns once the peer has admitted it.
-    async fn offer(&self, bytes: u64) -> Result<(), SendError> {
-        match self.send_offer(SnapshotOffer { bytes, withdrawn: false }).await {
+    /// Returns once the peer has admitted a snapshot, with the number of its files that the peer has already.
+    async fn offer(&self, offer: SnapshotOffer) -> Result<usize, SendError> {
+        match self.send_offer(offer).await {
             Ok(Body::SnapshotOfferResponse(answer)) if !answer.rejection.is_empty() => {
                 Err(self.not_admitted(answer.rejection))
             }
-            Ok(_) => Ok(()),
+            Ok(Body::SnapshotOfferResponse(answer)) => Ok(answer.kept_files as usize),
+            Ok(_) => Ok(0),
             Err(error) => Err(self.rejected(error.to_string())),
         }
     }
@@ -228,16 +306,17 @@ impl SnapshotSender {
 
     async fn send_files(
         &self,
-        transfer: &SnapshotTransfer<'_>,
+        transfer: &mut Transfer,
+        progress: &SnapshotTransfer<'_>,
         first: Option<PreparedFile>,
         rest: RemainingFiles,
         pieces: mpsc::Sender<SnapshotChunk>,
     ) -> Result<(), SendError> {
         let mut next = first;
         let mut rest = rest;
-        let mut files = 0;
-        while let Some(PreparedFile { announced, mut file }) = next {
-            let mut left = announced.bytes;
+        while let Some(PreparedFile { announced, mut file, end }) = next {
+            let bytes = announced.bytes;
+            let mut left = bytes;
             self.send_piece(&pieces, Chunk::File(announced)).await?;
             while left > 0 {
                 let most = left.min(self.piece as u64) as usize;
@@ -247,14 +326,14 @@ impl SnapshotSender {
                 left -= data.len() as u64;
                 self.shared().throttle.take(data.len()).await;
                 self.shared().counters.snapshot_sent(data.len());
-                transfer.add_sent(data.len());
+                progress.add_sent(data.len());
                 self.send_piece(&pieces, Chunk::Data(data)).await?;
             }
             drop(file);
-            files += 1;
+            transfer.sent.push((end, bytes));
             (next, rest) = self.next_file(rest, &pieces).await?;
         }
-        self.send_piece(&pieces, Chunk::End(SnapshotEnd { files })).await?;
+        self.send_piece(&pieces, Chunk::End(SnapshotEnd { files: transfer.sent.len() as u32 })).await?;
         // This ends the stream. The receiver waits for that.
         drop(pieces);
         Ok(())
@@ -275,6 +354,7 @@ impl SnapshotSender {
 struct PreparedFile {
     announced: SnapshotFile,
     file: DataFile,
+    end: Bytes,
 }
 
 /// The files of a snapshot that are still to be created or read.
@@ -284,30 +364,43 @@ struct RemainingFiles {
     /// kept.
     scratch_folder: Option<ScratchFolder>,
     scratch: Arc<Scratch>,
+    /// The position of the next file in the snapshot. It is the name of the file.
+    number: usize,
 }
 
 impl RemainingFiles {
-    fn begin(snapshot: SnapshotFiles, scratch: Arc<Scratch>) -> io::Result<Self> {
-        Ok(match snapshot {
+    /// Begins after `skipped` files, the last of which ends at `from`.
+    fn begin(
+        snapshot: SnapshotFiles,
+        scratch: Arc<Scratch>,
+        skipped: usize,
+        from: &Bytes,
+    ) -> io::Result<Self> {
+        let (files, scratch_folder): (SnapshotFileIterator, _) = match snapshot {
             SnapshotFiles::Received(received) => {
-                let mut number = 0..received.files().len();
-                let next = move || Some(Ok(received.files().get(number.next()?)?.clone()));
-                Self { files: Box::new(std::iter::from_fn(next)), scratch_folder: None, scratch }
+                let numbers = skipped..received.files().len();
+                let paths = numbers.filter_map(move |number| received.files().get(number).cloned());
+                (Box::new(paths.map(|path| Ok(ExportedFile { path, end: Bytes::new() }))), None)
             }
             SnapshotFiles::Lazy(source) => {
                 let folder = scratch.folder("send")?;
-                Self { files: source.files(folder.path())?, scratch_folder: Some(folder), scratch }
+                (source.files(folder.path(), from)?, Some(folder))
             }
-        })
+        };
+        Ok(Self { files, scratch_folder, scratch, number: skipped })
     }
 
     fn next(mut self) -> io::Result<(Option<PreparedFile>, Self)> {
         if self.scratch_folder.is_some() && !self.scratch.disk().has_room_for_file() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let Some(path) = self.files.next().transpose()? else { return Ok((None, self)) };
+        let Some(ExportedFile { path, end }) = self.files.next().transpose()? else {
+            return Ok((None, self));
+        };
         let cipher = self.scratch.cipher();
-        let made = PreparedFile { announced: announce(&path, cipher)?, file: DataFile::open(&path, cipher)? };
+        let announced = announce(&path, self.number, cipher)?;
+        let made = PreparedFile { announced, file: DataFile::open(&path, cipher)?, end };
+        self.number += 1;
         if self.scratch_folder.is_some() {
             // An open file can still be read, and its space is freed once it is closed.
             fs::remove_file(&path)?;
@@ -318,9 +411,7 @@ impl RemainingFiles {
 
 /// The header of a file. The file is read once for its checksum and again to send it, the second
 /// time from the page cache.
-fn announce(path: &Path, cipher: Option<&Cipher>) -> io::Result<SnapshotFile> {
-    let name = path.file_name().and_then(|name| name.to_str());
-    let name = name.ok_or_else(|| io::Error::other("a file of a snapshot has an invalid name"))?;
+fn announce(path: &Path, number: usize, cipher: Option<&Cipher>) -> io::Result<SnapshotFile> {
     let mut file = DataFile::open(path, cipher)?;
     let mut buffer = vec![0; 256 << 10];
     let mut bytes = 0;
@@ -331,7 +422,7 @@ fn announce(path: &Path, cipher: Option<&Cipher>) -> io::Result<SnapshotFile> {
         bytes += read as u64;
         crc32c = crc32c::crc32c_append(crc32c, data);
     }
-    Ok(SnapshotFile { name: name.to_owned(), bytes, crc32c })
+    Ok(SnapshotFile { name: format!("{number:06}.sst"), bytes, crc32c })
 }
 
 fn read_piece(mut file: DataFile, bytes: usize) -> io::Result<(Bytes, DataFile)> {

@@ -185,11 +185,7 @@ impl EvaluationDriver {
             writes.into_iter().for_each(|write| write.respond(not_done(&Interruption::NotOwned)));
             return Err(Vec::new());
         };
-        let tier = match &memory {
-            Some(memory) => memory.tier,
-            None if self.engine.has_slow_reads() => Tier::Thread,
-            None => Tier::Inline,
-        };
+        let tier = memory.as_ref().map_or(Tier::Inline, |memory| memory.tier);
         let mut job = Job {
             engine: Arc::clone(&self.engine),
             applied: Arc::clone(&self.applied),

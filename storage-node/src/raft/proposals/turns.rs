@@ -5,11 +5,13 @@
 //! - After a long evaluation, its writes count as queued no earlier than the same time later. So those that other
 //!   users send meanwhile go first. This is the virtual clock of fair queueing. A user that is alone never waits.
 //! - While it waits for the memory of an evaluation, all others pass.
+//! - They also pass a write whose keys are being prefetched.
 //!
-//! The writes of a user keep their order, and no write passes a command.
+//! The writes of a connection keep their order, and no write passes a command.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use state_machine::partition::execution::WriteRequest;
 use tokio::time::Instant;
 
 use super::QueuedProposal;
@@ -18,23 +20,36 @@ use crate::memory::UserId;
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     /// The virtual clocks that may be ahead of a queued proposal.
-    pub next_turns: BTreeMap<UserId, Instant>,
+    pub virtual_clocks: BTreeMap<UserId, Instant>,
     pub awaiting_memory: BTreeSet<UserId>,
+    /// The users and the numbers of the writes whose keys are being prefetched.
+    pub prefetching: BTreeSet<(UserId, u64)>,
 }
 
 impl Turns {
     /// Whether a proposal may leave the queue once it has its turn.
     pub fn is_ready(&self, queued: &QueuedProposal) -> bool {
         queued.user().is_none_or(|user| !self.awaiting_memory.contains(&user))
+            && !self.awaits_prefetch(queued)
+    }
+
+    /// An operation also waits for the earlier ones of its user, which may be from the same pipeline. A Redis
+    /// connection has only one request at a time in a partition.
+    pub fn awaits_prefetch(&self, queued: &QueuedProposal) -> bool {
+        let Some(WriteRequest::Operation { request, user, .. }) = queued.proposal.write() else {
+            return false;
+        };
+        let first = if request.execute().is_some() { queued.number } else { 0 };
+        self.prefetching.range((UserId(*user), first)..=(UserId(*user), queued.number)).next().is_some()
     }
 
     /// The users whose writes stay in the queue for now.
     pub fn skipped_users(&mut self, queue: &VecDeque<QueuedProposal>) -> Vec<UserId> {
         let mut skipped: Vec<_> = self.awaiting_memory.iter().copied().collect();
-        let Some(oldest) = queue.front().filter(|_| !self.next_turns.is_empty()) else { return skipped };
-        self.next_turns.retain(|_, at| *at > oldest.queued_at);
+        let Some(oldest) = queue.front().filter(|_| !self.virtual_clocks.is_empty()) else { return skipped };
+        self.virtual_clocks.retain(|_, at| *at > oldest.queued_at);
         if let Some(first) = self.first_turn(queue) {
-            skipped.extend(self.next_turns.iter().filter(|(_, at)| **at > first).map(|(user, _)| *user));
+            skipped.extend(self.virtual_clocks.iter().filter(|(_, at)| **at > first).map(|(user, _)| *user));
         }
         skipped
     }
@@ -46,7 +61,7 @@ impl Turns {
             if first.is_some_and(|first| first <= queued.queued_at) {
                 break;
             }
-            let turn = queued.user().and_then(|user| self.next_turns.get(&user));
+            let turn = queued.user().and_then(|user| self.virtual_clocks.get(&user));
             let at = turn.map_or(queued.queued_at, |turn| queued.queued_at.max(*turn));
             first = Some(first.map_or(at, |first| first.min(at)));
         }
@@ -60,7 +75,7 @@ mod tests {
 
     use proto::internal::{EnableHistory, command};
     use proto::v1::PutRequest;
-    use state_machine::partition::execution::{Proposal, WriteRequest};
+    use state_machine::partition::execution::Proposal;
     use tokio::time::advance;
 
     use super::*;
@@ -81,6 +96,25 @@ mod tests {
 
     fn take(proposals: &Proposals, user: Option<UserId>) -> Vec<u64> {
         proposals.take(usize::MAX, user).unwrap_or_default().iter().map(|queued| queued.number).collect()
+    }
+
+    #[tokio::test]
+    async fn only_the_later_operations_of_its_user_wait_for_a_prefetch() {
+        let proposals = std::sync::Arc::new(Proposals::default());
+        let write = |request| WriteRequest::Operation { request, user: ANN.0, no_space: None }.into();
+        let (finish, prefetch) = tokio::sync::oneshot::channel::<()>();
+        let prefetch = async { drop(prefetch.await) };
+        push(&proposals, &[ANN]);
+        drop(proposals.push_with_prefetch(write(PutRequest::default().into()), None, None, prefetch));
+        push(&proposals, &[ANN, BOB]);
+        drop(proposals.push(write(proto::internal::ExecuteRequest::default().into()), None, None));
+        assert_eq!(take(&proposals, None), [1, 4, 5]);
+        assert!(proposals.backlog().is_none());
+        drop(finish);
+        while proposals.backlog().is_none() {
+            proposals.wait().await;
+        }
+        assert_eq!(take(&proposals, None), [2, 3]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! What the state machine publishes to the rest of the node.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use placement::PartitionId;
@@ -28,6 +28,7 @@ pub struct AppliedState {
     settings: RwLock<Option<PartitionSettings>>,
     /// The progress of the partition's indexes.
     indexes: RwLock<Vec<IndexReport>>,
+    reads_replaced_items: AtomicBool,
     /// Recent changes, for watchers.
     feed: Arc<Feed>,
     removals: Mutex<Arc<Removals>>,
@@ -54,6 +55,7 @@ impl AppliedState {
             descriptor: RwLock::default(),
             settings: RwLock::default(),
             indexes: RwLock::default(),
+            reads_replaced_items: AtomicBool::new(false),
             feed: Arc::new(Feed::default()),
             removals: Mutex::new(Arc::new(Removals::new(u64::MAX))),
             waiters: Waiters::default(),
@@ -127,6 +129,11 @@ impl AppliedState {
     /// The progress of each index.
     pub fn indexes(&self) -> Vec<IndexReport> {
         self.indexes.read().clone()
+    }
+
+    /// Whether the leader reads the item that a plain put replaces.
+    pub fn reads_replaced_items(&self) -> bool {
+        self.reads_replaced_items.load(Ordering::Relaxed)
     }
 
     /// Whether the partition is frozen, so that another partition can absorb it.
@@ -231,6 +238,7 @@ impl AppliedState {
                 if let Some(indexes) = partition.take_indexes() {
                     *self.indexes.write() = indexes;
                 }
+                self.reads_replaced_items.store(partition.leader_reads_replaced_items(), Ordering::Relaxed);
                 self.removals.lock().clone_from(&partition.removals);
                 self.sessions.lock().clone_from(&partition.sessions);
                 let earliest = std::mem::replace(&mut partition.next_due_ms, u64::MAX);

@@ -89,7 +89,8 @@ async fn a_snapshot_with_keys_of_other_groups_is_rejected() {
         let install = async |range: KeyRange| {
             let received = scratch.folder("receive").unwrap();
             let ranges = vec![keys::records_of(GROUP), range];
-            let files = site.engine.pin().export(ranges, received.path()).map(Result::unwrap).collect();
+            let files =
+                site.engine.pin().export(ranges, received.path()).map(|file| file.unwrap().path).collect();
             let files = SnapshotFiles::Received(Arc::new(ReceivedFiles::new(files, Arc::new(received))));
             // With the vote of an earlier term, Raft does not read the files.
             let vote = Vote::new_committed(0, number);

@@ -53,6 +53,11 @@ impl TestBackup {
     /// Saves 60 small items, a third of which expires, a bucket with several blocks, and a list
     /// whose tree nodes are in several blocks.
     pub(crate) async fn write() -> Self {
+        Self::write_in(false).await
+    }
+
+    /// The same, or in one file with a single order.
+    pub(crate) async fn write_in(single_order: bool) -> Self {
         let mut items: Vec<Item> = (0..60)
             .map(|number| Item {
                 key: format!("key-{number}").into(),
@@ -92,7 +97,7 @@ impl TestBackup {
         };
         catalog.begin(&manifest).await.unwrap();
         let mut files = Vec::new();
-        for (first, last) in [(0, 31), (32, 63)] {
+        for (first, last) in if single_order { vec![(0, 63)] } else { vec![(0, 31), (32, 63)] } {
             let file = BackupFile {
                 path: Catalog::data_path(BACKUP, SAVED_TABLE, first, last),
                 table: SAVED_TABLE,
@@ -100,12 +105,16 @@ impl TestBackup {
                 last_bucket: last.into(),
                 revision: SAVED_REVISION,
                 clock_ms: SAVED_MS,
+                single_order,
                 ..BackupFile::default()
             };
             let mut upload = catalog.store().upload(&file.path);
             let mut encoder = DataFileEncoder::new(catalog.store(), file);
             for bucket in first..=last {
-                let is_in = |item: &&Item| BucketCount::DEFAULT.bucket_of_key(&item.key) == Bucket(bucket);
+                let place = |key: &[u8]| {
+                    if single_order { Bucket(0) } else { BucketCount::DEFAULT.bucket_of_key(key) }
+                };
+                let is_in = |item: &&Item| place(&item.key) == Bucket(bucket);
                 items.iter().filter(is_in).for_each(|item| encoder.add(bucket, item));
             }
             upload.write(encoder.take()).await.unwrap();

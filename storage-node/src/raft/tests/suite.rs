@@ -68,7 +68,8 @@ impl RaftStateMachine<TypeConfig> for SuiteMachine {
             return Err(io::Error::other("the snapshot was not built here"));
         };
         let folder = self.scratch.folder("suite")?;
-        let files = source.files(folder.path())?.collect::<io::Result<_>>()?;
+        let files = source.files(folder.path(), &bytes::Bytes::new())?;
+        let files = files.map(|file| Ok(file?.path)).collect::<io::Result<_>>()?;
         let received = SnapshotFiles::Received(Arc::new(ReceivedFiles::new(files, Arc::new(folder))));
         self.machine.install_snapshot(meta, received).await
     }

@@ -1,7 +1,7 @@
 //! Redis commands on a replica of this node.
 //!
 //! ```text
-//!   reads ────▶ on this thread ─ needs the disk, or much work ─▶ on another thread
+//!   reads ────▶ prefetch ─▶ on this thread ─ needs the disk, or much work ─▶ on another thread
 //!   blocking ─▶ as a read ─┬─ finds nothing ─▶ waits for a change, and responds without a reply
 //!                          └─ would write ──┐
 //!   writes ─────────────────────────────────┴▶ the queue of the group
@@ -22,6 +22,7 @@ use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution::{self, Host, Interruption, NoSpace, ReadView, Tier, WriteRequest};
 use state_machine::partition::overlay::read_item;
 use state_machine::partition::read::Clocks;
+use state_machine::partition::read_set::ReadSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -194,6 +195,10 @@ async fn read(
     request: &ExecuteRequest,
     user: UserId,
 ) -> Result<Option<ExecuteResponse>, LocalError> {
+    let reads = |owned| ReadSet::of_commands(owned, request, true);
+    if let Some(prefetch) = group.prefetch(user, Purpose::Reads, reads) {
+        prefetch.await;
+    }
     let read =
         |engine: &dyn StateEngine, clock_ms, now_ms| try_read(group, request, engine, clock_ms, now_ms);
     let mut snapshot =
@@ -298,7 +303,7 @@ fn try_read(
                         (Err(_), Some(bytes)) => {
                             return Err(Interruption::NeedsTier(Tier::with_memory(2 * bytes)));
                         }
-                        (Err(Interruption::NeedsTier(_)), None) => {}
+                        (Err(Interruption::NeedsTier(_)), None) if !single.is_cold() => {}
                         (result, _) => return result,
                     }
                 }

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use proto::v1::{BatchRequest, BatchResponse, ExistsResponse, Failure, GetResponse};
 use proto::{MAX_READ_BYTES, OperationKind, ResultKind, failure};
-use state_machine::engine::{StateEngine, StateError, StateResult};
+use state_machine::engine::{NonBlocking, StateEngine, StateError, StateResult, StateView};
 use state_machine::item::StoredItem;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution::{MAX_WORK_BYTES, Tier};
 use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
 use state_machine::partition::parts;
 use state_machine::partition::read::read_key;
+use state_machine::partition::read_set::ReadSet;
 use tokio::time::Instant;
 
 use super::{LocalError, PendingResult};
@@ -21,11 +22,10 @@ use crate::memory::{Purpose, UserId};
 use crate::raft::{Group, GroupError, ReadOutcome};
 use crate::router::operations::deadline_exceeded;
 use crate::seams::{clock, threads};
+use crate::storage::prefetch::MAX_THREAD_BYTES;
 
 /// A request that waits longer would not follow its partition, and would delay a shutdown.
 const MAX_DELETION_WAIT: Duration = Duration::from_millis(500);
-/// The memory of a thread that reads, without values that are known to be large.
-const THREAD_BYTES: usize = 2 << 20;
 /// A batch that reads more leaves its worker thread.
 const MAX_INLINE_BYTES: usize = 2 << 20;
 
@@ -35,15 +35,6 @@ struct Budget {
     read_bytes: usize,
     /// The room in the response.
     remaining_bytes: usize,
-}
-
-/// Whether a read would delay the other work of a worker thread.
-enum Cost {
-    Small,
-    /// It would wait for the disk for these database keys.
-    Cold(Vec<Bytes>),
-    /// It has a large value of this size.
-    Large(usize),
 }
 
 /// Begins a read. All reads of a batch share one read barrier.
@@ -99,14 +90,12 @@ async fn read_in_lowest_tier(
 ) -> Result<Option<ResultKind>, GroupError> {
     // A replica that has no state yet is not the leader.
     let table = group.applied().descriptor().ok_or_else(|| GroupError::NotLeader(group.leader()))?.table;
-    let cost = cost_of(group, kind);
-    let large_bytes = if let Cost::Large(bytes) = cost { Some(bytes) } else { None };
-    if let Cost::Cold(items) = cost {
-        let memory = group.pools.evaluations.reserve(user.holder(Purpose::Reads(table)), THREAD_BYTES).await;
-        let reader = Arc::clone(group);
-        // The reservation lasts until the thread is done, also if the request is cancelled.
-        drop(threads::blocking(move || (prefetch(reader.engine(), &items), memory)).await);
+    let reads = |owned| ReadSet::of_keys(owned, kind.keys().into_iter().cloned());
+    if let Some(prefetch) = group.prefetch(user, Purpose::Reads, reads) {
+        prefetch.await;
     }
+    // The prefetch may have found the first large value.
+    let large_bytes = large_value_bytes(group, kind);
     if large_bytes.is_none() {
         match read_in_tier(group, kind, Tier::Inline).await {
             Err(GroupError::State(error)) if matches!(*error, StateError::WouldBlock) => {}
@@ -119,7 +108,7 @@ async fn read_in_lowest_tier(
     }
     let bytes = large_bytes
         .filter(|_| kind.key().is_some())
-        .map_or(MAX_OPERATION_READ_BYTES, |bytes| bytes + THREAD_BYTES);
+        .map_or(MAX_OPERATION_READ_BYTES, |bytes| bytes + MAX_THREAD_BYTES);
     let _memory = group.pools.reads.reserve(user.holder(Purpose::Scans(table)), bytes).await;
     let outcome = read_in_tier(group, kind, Tier::Medium).await;
     // Otherwise any number of former workers could encode values that no pool counts.
@@ -147,32 +136,12 @@ async fn read_in_tier(
     }
 }
 
-fn cost_of(group: &Group, kind: &OperationKind) -> Cost {
+/// The size of a value whose read would delay the other work of a worker thread.
+fn large_value_bytes(group: &Group, kind: &OperationKind) -> Option<usize> {
     let engine = group.engine();
-    if !engine.has_slow_reads() && !engine.has_large_values() {
-        return Cost::Small;
-    }
-    let Some(owned) = group.applied().descriptor() else { return Cost::Small };
-    let item_key = |key: &Bytes| Some(owned.item_record(owned.bucket_of(key)?, key));
-    let mut items: Vec<Bytes> = kind.keys().into_iter().filter_map(item_key).collect();
-    if let Some(bytes) = items.iter().find_map(|item| engine.large_value_bytes(item)) {
-        return Cost::Large(bytes);
-    }
-    items.retain(|item| engine.has_slow_reads() && !engine.is_cached(item));
-    if items.is_empty() { Cost::Small } else { Cost::Cold(items) }
-}
-
-/// Loads items into the caches. On a worker thread, each wait for the disk would stop all other requests, and the
-/// disk would get only one read at a time. The operation itself meets an error again.
-fn prefetch(engine: &dyn StateEngine, items: &[Bytes]) -> StateResult<()> {
-    let mut bytes = 0;
-    for item in items {
-        bytes += engine.get(item)?.map_or(0, |value| value.len());
-        if bytes > MAX_OPERATION_READ_BYTES {
-            break;
-        }
-    }
-    Ok(())
+    let owned = engine.has_large_values().then(|| group.applied().descriptor())??;
+    let bytes_of = |key: &Bytes| engine.large_value_bytes(&owned.item_record(owned.bucket_of(key)?, key));
+    kind.keys().into_iter().find_map(bytes_of)
 }
 
 /// Counts the reads of an operation as load of the partition.
@@ -187,11 +156,11 @@ fn count(group: &Group, kind: &OperationKind, result: &ResultKind) {
 /// Serves reads that need not wait: the leader lease is valid, the partition owns the keys, no
 /// item is large or on a slow disk, and none is about to expire.
 pub(super) fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
-    if kind.is_stale() || awaited_key(kind).is_some() || !matches!(cost_of(group, kind), Cost::Small) {
+    if kind.is_stale() || awaited_key(kind).is_some() || large_value_bytes(group, kind).is_some() {
         return None;
     }
     let read = |engine: &dyn StateEngine, clock_ms, now_ms| {
-        read(group, kind, engine, clock_ms, now_ms, Tier::Inline)
+        read(group, kind, &NonBlocking(engine), clock_ms, now_ms, Tier::Inline)
     };
     // An error is ignored here: the normal path runs into it again and handles it.
     group.read_at_once(read).ok().flatten().flatten().inspect(|result| count(group, kind, result))
@@ -201,7 +170,7 @@ pub(super) fn read_at_once(group: &Group, kind: &OperationKind) -> Option<Result
 fn read(
     group: &Group,
     kind: &OperationKind,
-    engine: &dyn StateEngine,
+    engine: &dyn StateView,
     clock_ms: u64,
     now_ms: u64,
     tier: Tier,
@@ -243,7 +212,7 @@ pub(crate) fn while_owned<T>(
 
 fn read_batch(
     batch: &BatchRequest,
-    engine: &dyn StateEngine,
+    engine: &dyn StateView,
     descriptor: &Descriptor,
     clock_ms: u64,
     now_ms: u64,
@@ -269,7 +238,7 @@ fn read_batch(
 
 fn read_single(
     kind: &OperationKind,
-    engine: &dyn StateEngine,
+    engine: &dyn StateView,
     descriptor: &Descriptor,
     clock_ms: u64,
     now_ms: u64,

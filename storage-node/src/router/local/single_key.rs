@@ -1,6 +1,7 @@
 //! Reads one key without a snapshot, so that the read cache can serve it.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use state_machine::engine::{StateEngine, StateError, StateIterator, StateResult, StateView};
@@ -16,11 +17,22 @@ pub struct SingleKey<'a> {
     /// The key and the result of the first read.
     item: OnceLock<(Vec<u8>, Option<Bytes>)>,
     large_value_bytes: OnceLock<usize>,
+    is_cold: AtomicBool,
 }
 
 impl<'a> SingleKey<'a> {
     pub fn new(engine: &'a dyn StateEngine) -> Self {
-        Self { engine, item: OnceLock::new(), large_value_bytes: OnceLock::new() }
+        Self {
+            engine,
+            item: OnceLock::new(),
+            large_value_bytes: OnceLock::new(),
+            is_cold: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether the last read would have waited for the disk.
+    pub fn is_cold(&self) -> bool {
+        self.is_cold.load(Ordering::Relaxed)
     }
 
     /// The size of a value that was too large to read.
@@ -33,10 +45,9 @@ impl<'a> SingleKey<'a> {
             self.large_value_bytes.get_or_init(|| bytes);
             return Err(StateError::WouldBlock);
         }
-        if self.engine.has_slow_reads() && !self.engine.is_cached(key) {
-            return Err(StateError::WouldBlock);
-        }
-        self.engine.get(key)
+        let found = self.engine.try_get(key);
+        self.is_cold.store(matches!(found, Err(StateError::WouldBlock)), Ordering::Relaxed);
+        found
     }
 }
 

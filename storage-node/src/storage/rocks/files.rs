@@ -118,7 +118,9 @@ impl StateFiles for RocksState {
         Ok(!self.list()?.iter().any(|live| live.number == file.number))
     }
 
-    fn collect_garbage(&self, spare_bytes: u64) -> StateResult<()> {
+    fn tune(&self, spare_bytes: u64) -> StateResult<()> {
+        self.check_disk_reads();
+        self.adjust_level0(spare_bytes)?;
         self.adjust_garbage_collection(spare_bytes)
     }
 

@@ -42,7 +42,7 @@ impl RocksState {
 
     pub(super) fn would_flush_stop_writes(&self) -> bool {
         let memtables = self.property("rocksdb.num-immutable-mem-table") + 1;
-        self.level0_files() + memtables >= self.stall_limits.level0_stop_files
+        self.level0_files() + memtables >= self.stall_limits().level0_stop_files
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
                 sender.send(()).unwrap();
             });
             done.recv_timeout(TIMEOUT).expect("a flush waits for compactions");
-            assert_eq!(state.level0_files(), state.stall_limits.level0_stop_files - 1);
+            assert_eq!(state.level0_files(), state.stall_limits().level0_stop_files - 1);
             assert_eq!(state.property("rocksdb.is-write-stopped"), 0);
         });
     }

@@ -8,7 +8,7 @@ use rocksdb::{DB, DBRawIterator};
 use state_machine::engine::{SeekResult, StateError, StateIterator, StateResult, StateSeeker};
 use state_machine::keys::KeyRange;
 
-use crate::storage::errors::Errors;
+use super::shared::Shared;
 use crate::storage::options::MIN_BLOB_BYTES;
 
 /// How much pinned blocks may add to the capacity of the block cache.
@@ -27,18 +27,19 @@ thread_local! {
 #[derive(Debug, Default)]
 pub struct ReadBudget(AtomicUsize);
 
-pub struct RocksIterator<'a> {
+pub(super) struct RocksIterator<'a> {
     pub db: &'a DB,
     pub inner: DBRawIterator<'a>,
     pub reverse: bool,
-    pub errors: &'a Errors,
+    pub shared: &'a Shared,
     pub budget: Option<&'a ReadBudget>,
 }
 
 /// An iterator that gives up after a few deleted keys.
-pub struct RocksSeeker<'a> {
+pub(super) struct RocksSeeker<'a> {
     pub inner: DBRawIterator<'a>,
-    pub errors: &'a Errors,
+    pub shared: &'a Shared,
+    pub may_block: bool,
 }
 
 impl ReadBudget {
@@ -50,19 +51,18 @@ impl ReadBudget {
 
 impl<'a> RocksIterator<'a> {
     pub fn start(mut self) -> StateResult<Box<dyn StateIterator + 'a>> {
-        if self.reverse {
-            self.inner.seek_to_last();
-        } else {
-            self.inner.seek_to_first();
-        }
-        self.check()?;
+        self.step(if self.reverse { DBRawIterator::seek_to_last } else { DBRawIterator::seek_to_first })?;
         Ok(Box::new(self))
     }
 
     /// An iterator stops at an error as it does at its end. So its status must be checked.
-    fn check(&self) -> StateResult<()> {
+    fn step(&mut self, step: fn(&mut DBRawIterator<'a>)) -> StateResult<()> {
+        match self.budget {
+            Some(_) => step(&mut self.inner),
+            None => self.shared.step(|| step(&mut self.inner)),
+        }
         if !self.inner.valid() {
-            self.inner.status().map_err(|why| self.errors.of("cannot be read", why))?;
+            self.inner.status().map_err(|why| self.shared.errors.of("cannot be read", why))?;
         }
         self.budget.map_or(Ok(()), |budget| budget.spend(self.inner.value()))
     }
@@ -70,18 +70,24 @@ impl<'a> RocksIterator<'a> {
 
 impl StateSeeker for RocksSeeker<'_> {
     fn seek(&mut self, range: &KeyRange, reverse: bool) -> StateResult<SeekResult<'_>> {
-        if reverse {
+        let mut seek = || {
+            if !reverse {
+                return self.inner.seek(&range.start);
+            }
             self.inner.seek_for_prev(&range.end);
             if self.inner.key() == Some(&range.end) {
                 self.inner.prev();
             }
+        };
+        if self.may_block {
+            self.shared.step(seek);
         } else {
-            self.inner.seek(&range.start);
+            seek();
         }
         match self.inner.item() {
             Some((key, value)) if range.start <= key && key < range.end => Ok(SeekResult::Found(key, value)),
             Some(_) => Ok(SeekResult::Empty),
-            None => match self.inner.status().map_err(|why| self.errors.of("cannot be read", why)) {
+            None => match self.inner.status().map_err(|why| self.shared.errors.of("cannot be read", why)) {
                 Err(StateError::WouldBlock) => Ok(SeekResult::Unknown),
                 status => status.map(|()| SeekResult::Empty),
             },
@@ -95,12 +101,7 @@ impl StateIterator for RocksIterator<'_> {
     }
 
     fn advance(&mut self) -> StateResult<()> {
-        if self.reverse {
-            self.inner.prev();
-        } else {
-            self.inner.next();
-        }
-        self.check()
+        self.step(if self.reverse { DBRawIterator::prev } else { DBRawIterator::next })
     }
 
     fn exceeds_cache(&self) -> bool {

@@ -6,28 +6,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rocksdb::{DB, DBRawIterator, Options, ReadOptions, ReadTier, SnapshotWithThreadMode, SstFileWriter};
+use rocksdb::{DB, DBRawIterator, ReadOptions, SnapshotWithThreadMode, SstFileWriter};
 use self_cell::self_cell;
-use state_machine::engine::{Export, PinnedState, StateIterator, StateResult, StateSeeker, StateView};
+use state_machine::engine::{
+    Export, ExportedFile, PinnedState, StateIterator, StateResult, StateSeeker, StateView,
+};
 use state_machine::keys::KeyRange;
 
-use super::blobs::BlobSizes;
 use super::iterator::{ReadBudget, RocksIterator, RocksSeeker};
+use super::shared::{Shared, cached, copy};
 use super::{failed_at, size_of};
-use crate::storage::errors::Errors;
 
 /// A seek that passes more deleted or overwritten keys gives up: they may be beyond the end of its range.
 const MAX_SKIPPED_KEYS_OF_SEEK: u64 = 64;
 /// The same for each move of an iterator that must not block.
 const MAX_SKIPPED_KEYS_WITHOUT_BLOCKING: u64 = 128;
-
-/// What the snapshots of a database share.
-pub(super) struct Shared {
-    pub errors: Arc<Errors>,
-    pub options: Options,
-    pub export_file_bytes: u64,
-    pub blob_sizes: BlobSizes,
-}
 
 type Snapshot<'a> = SnapshotWithThreadMode<'a, DB>;
 
@@ -57,15 +50,16 @@ impl fmt::Debug for RocksPinned {
 
 impl StateView for RocksPinned {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        let found = self.snapshot.with_dependent(|_, snapshot| {
-            snapshot
-                .get_pinned_opt(key, self.read_options())
-                .map(|found| found.map(|value| Bytes::copy_from_slice(&value)))
-        });
+        let read =
+            |options| self.snapshot.with_dependent(|_, pinned| pinned.get_pinned_opt(key, options).map(copy));
+        let found = match self.budget {
+            Some(_) => self.shared.timed(|| read(self.read_options())),
+            None => self.shared.get(ReadOptions::default, read),
+        };
         self.shared
             .errors
             .check_snapshot(self.removed_files, |removed| removed.start <= key && key < removed.end)?;
-        let found = found.map_err(|why| self.shared.errors.of("cannot be read", why))?;
+        let found = found?;
         self.budget.iter().try_for_each(|budget| budget.spend(found.as_deref()))?;
         Ok(found)
     }
@@ -74,11 +68,17 @@ impl StateView for RocksPinned {
         self.iterate_with(self.read_options(), range, reverse)
     }
 
+    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
+        let mut options = self.read_options();
+        options.fill_cache(false);
+        self.iterate_with(options, range, false)
+    }
+
     fn seeker<'a>(&'a self, within: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
         let mut options = self.read_options();
         options.set_max_skippable_internal_keys(MAX_SKIPPED_KEYS_OF_SEEK);
         let inner = self.raw_iterator(options, within)?;
-        Ok(Some(Box::new(RocksSeeker { inner, errors: &self.shared.errors })))
+        Ok(Some(Box::new(RocksSeeker { inner, shared: &self.shared, may_block: self.budget.is_none() })))
     }
 }
 
@@ -89,12 +89,6 @@ impl PinnedState for RocksPinned {
 
     fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64 {
         size_of(self.snapshot.borrow_owner(), &self.shared.blob_sizes, ranges)
-    }
-
-    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
-        let mut options = self.read_options();
-        options.fill_cache(false);
-        self.iterate_with(options, range, false)
     }
 }
 
@@ -107,7 +101,7 @@ struct RocksExport {
 }
 
 impl Iterator for RocksExport {
-    type Item = StateResult<PathBuf>;
+    type Item = StateResult<ExportedFile>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut range = self.left.pop_front()?;
@@ -118,10 +112,10 @@ impl Iterator for RocksExport {
             Err(error) => return Some(Err(error)),
         };
         if end < range.end {
-            range.start = end;
+            range.start = end.clone();
             self.left.push_front(range);
         }
-        Some(Ok(path))
+        Some(Ok(ExportedFile { path, end }))
     }
 }
 
@@ -135,7 +129,7 @@ impl RocksPinned {
     fn read_options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         if self.budget.is_some() {
-            options.set_read_tier(ReadTier::BlockCache);
+            options = cached(options);
             options.set_max_skippable_internal_keys(MAX_SKIPPED_KEYS_WITHOUT_BLOCKING);
         }
         options
@@ -160,40 +154,30 @@ impl RocksPinned {
     ) -> StateResult<Box<dyn StateIterator + 'a>> {
         let db = self.snapshot.borrow_owner();
         let inner = self.raw_iterator(options, range)?;
-        RocksIterator { db, inner, reverse, errors: &self.shared.errors, budget: self.budget.as_ref() }
-            .start()
+        RocksIterator { db, inner, reverse, shared: &self.shared, budget: self.budget.as_ref() }.start()
     }
 
-    /// Writes a range to a file until the file is full. Returns where it ends. The file begins with
+    /// Writes a range to a file until the file is full. Returns where it ends. The file also has
     /// a range deletion over its own range. A range deletion does not affect the keys of its own
     /// file, so ingesting the file replaces the range in one step.
     fn export_file(&self, range: &KeyRange, path: &Path) -> StateResult<Bytes> {
         let failed = |why| failed_at(&self.shared.errors.path, "cannot be exported", why);
-        let end = self.end_of_file(range)?;
-        let mut writer = SstFileWriter::create(&self.shared.options);
+        let mut writer = SstFileWriter::create(&self.shared.file_options);
         writer.open(path).map_err(failed)?;
-        writer.delete_range(&range.start, &end).map_err(failed)?;
-        let mut walk = self.iterate(&KeyRange { start: range.start.clone(), end: end.clone() }, false)?;
-        while let Some((key, value)) = walk.current() {
-            writer.put(key, value).map_err(failed)?;
-            walk.advance()?;
-        }
-        writer.finish().map_err(failed)?;
-        Ok(end)
-    }
-
-    /// Where a file that begins with this range must end to have about the maximum size.
-    fn end_of_file(&self, range: &KeyRange) -> StateResult<Bytes> {
-        let mut walk = self.iterate(range, false)?;
+        let mut records = self.iterate_uncached(range)?;
         let mut bytes = 0;
-        while let Some((key, value)) = walk.current() {
+        let end = loop {
+            let Some((key, value)) = records.current() else { break range.end.clone() };
             bytes += (key.len() + value.len()) as u64;
             if bytes > self.shared.export_file_bytes && key != &range.start[..] {
-                return Ok(Bytes::copy_from_slice(key));
+                break Bytes::copy_from_slice(key);
             }
-            walk.advance()?;
-        }
-        Ok(range.end.clone())
+            writer.put(key, value).map_err(failed)?;
+            records.advance()?;
+        };
+        writer.delete_range(&range.start, &end).map_err(failed)?;
+        writer.finish().map_err(failed)?;
+        Ok(end)
     }
 }
 

@@ -10,7 +10,6 @@ use proto::internal::{
 use proto::v1::{BatchRequest, DeleteRequest, GetRequest, HistorySettings, Item, PutRequest, TableSettings};
 
 use super::*;
-use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::partition::PartitionState;
 use crate::partition::execution::Proposal;
@@ -270,11 +269,11 @@ fn restore(items: &[(Bucket, Item)], backup_ms: u64, changes: &[BackupChange], u
             &restore,
         );
     }
-    engine.write(base.into_changes(&*engine, RESTORED).unwrap()).unwrap();
+    base.write(&*engine, &owned).unwrap();
     for step in changes.chunks(5) {
         let mut restored = RestoredChanges::default();
         step.iter().for_each(|change| restored.add(change.clone(), &owned, &restore));
-        engine.write(restored.into_changes(&*engine, RESTORED).unwrap()).unwrap();
+        restored.write(&*engine, &owned).unwrap();
     }
     let mut entries = 0;
     let mut deadlines = 0;
@@ -454,4 +453,30 @@ fn a_gap_is_noticed() {
     assert_eq!((recovered.saved[0].complete_after, recovered.saved[0].revision), (9, 9));
     assert_eq!(recovered.saved[0].interrupted_ms, recovered.clock_ms, "earlier backups do not fit");
     assert!(recovered.changes.is_empty());
+}
+
+#[test]
+fn a_clear_of_some_buckets_keeps_the_other_items_of_a_single_order() {
+    let owned = Descriptor { layout: crate::partition::ItemLayout::SINGLE, ..descriptor(RESTORED, 0, 3) };
+    let restore = TableRestore { until_ms: 1, ..TableRestore::default() };
+    let engine = MemoryState::new();
+    let write = |changes: Vec<(Bucket, Change)>| {
+        let mut restored = RestoredChanges::default();
+        for (bucket, change) in changes {
+            let change = BackupChange { bucket: bucket.0.into(), change: Some(change), ..Default::default() };
+            restored.add(change, &owned, &restore);
+        }
+        restored.write(&*engine, &owned).unwrap();
+    };
+    let keys = (0..40).map(|key| Bytes::from(key.to_string()));
+    let keys: Vec<_> = keys.map(|key| (owned.bucket_count.bucket_of_key(&key), key)).collect();
+    let put = |key: &Bytes| Change::Put(proto::v1::Item { key: key.clone(), ..Default::default() });
+    write(keys.iter().map(|(bucket, key)| (*bucket, put(key))).collect());
+    for cleared in [&[0][..], &[0, 2], &[0, 1, 2, 3]] {
+        write(cleared.iter().map(|bucket| (Bucket(*bucket), Change::Cleared(true))).collect());
+        for (bucket, key) in &keys {
+            let exists = engine.get(&keys::item(RESTORED, SHARED_BUCKET, key)).unwrap().is_some();
+            assert_eq!(exists, !cleared.contains(&bucket.0), "{key:?} after a clear of {cleared:?}");
+        }
+    }
 }

@@ -8,7 +8,6 @@ use proto::v1::ContentKind;
 
 use super::*;
 use crate::change::StoredChange;
-use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::tree_nodes::TreeNodeChange;
 
@@ -46,7 +45,7 @@ fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
         let saved = saved_change(&ChangeRef::new(BUCKET, Arc::new(set), 0).unwrap()).unwrap();
         restored.add(BackupChange::decode(&saved.encode_to_vec()[..]).unwrap(), &owned, &restore);
     }
-    engine.write(restored.into_changes(engine, TABLE).unwrap()).unwrap();
+    restored.write(engine, &owned).unwrap();
 }
 
 fn stored_tree_nodes(engine: &MemoryState) -> TreeNodes {

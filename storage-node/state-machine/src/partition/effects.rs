@@ -69,6 +69,19 @@ impl PartitionState {
         Ok(Some(CommandResult::EffectsApplied(collections)))
     }
 
+    /// Whether the leader reads the item that a plain put replaces.
+    pub fn leader_reads_replaced_items(&self) -> bool {
+        self.progress.has_tree_nodes_or_deadlines || self.indexes.has_active() || self.history.keeps_before()
+    }
+
+    /// Whether each replica reads the item that this write replaces.
+    pub(super) fn needs_replaced_item(&self, write: &ItemWrite) -> bool {
+        write.is_delta
+            || self.indexes.has_active()
+            || self.history.keeps_before()
+            || matches!(write.kind(), Kind::Renew | Kind::Touch)
+    }
+
     /// Whether a message is in a bucket of this partition, and has a revision of its entry.
     fn owns_message(&self, write: &MessageWrite, counter: u64) -> bool {
         let MessagePosition { bucket, revision } = write.position.unwrap_or_default();
@@ -98,17 +111,17 @@ impl PartitionState {
     ) -> StateResult<Option<(Bytes, u64)>> {
         let kind = write.kind();
         let has_indexes = self.indexes.has_active();
-        let needs_before = write.is_delta
-            || has_indexes
-            || self.history.keeps_before()
-            || matches!(kind, Kind::Renew | Kind::Touch);
-        let before =
-            if needs_before { self.overlay.get(&write.key, bucket, &self.descriptor, state)? } else { None };
+        let before = match self.needs_replaced_item(&write) {
+            true => self.overlay.get(&write.key, bucket, &self.descriptor, state)?,
+            false => None,
+        };
         if write.is_delta {
             let value = before.as_ref().and_then(|item| delta::apply(&item.value, &[&write.value]));
             write.value =
                 value.ok_or_else(|| damaged(self.descriptor.table, &write.key, &BadItem::Damaged))?.into();
         }
+        let tree_nodes = write.tree_nodes.iter().filter_map(|tree_node| tree_node.content.as_ref());
+        tree_nodes.chain([&write.value]).for_each(|value| self.progress.record_value(value));
         let collection = wake_count(&write).map(|count| (write.key.clone(), count));
         let ItemWrite { revision: version, expires_at_ms, .. } = write;
         let item = match kind {

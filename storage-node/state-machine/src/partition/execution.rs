@@ -18,10 +18,11 @@ use proto::internal::PubSubChannel;
 pub use self::draft::EffectSize;
 pub use self::evaluator::{Bounds, EvaluatedEntry, Evaluator, PinnedPartition};
 pub use self::meter::{
-    Cost, MAX_DERIVED_BYTES, MAX_MEMORY_BYTES, MAX_SMALL_MEMORY_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES,
-    Tier,
+    Cost, MAX_DERIVED_BYTES, MAX_MEMORY_BYTES, MAX_REHEARSAL_BYTES, MAX_SMALL_MEMORY_BYTES, MAX_WORK_BYTES,
+    MAX_WRITTEN_BYTES, Tier,
 };
 pub use self::proposal::{NoSpace, Proposal, WriteRequest};
+pub(super) use self::redis::rehearse;
 pub use self::redis::{WATCH, describe, find, has_script, keys_of, read};
 pub use self::redis_store::{CHANNEL_OVERHEAD_BYTES, kind_of};
 pub use self::store::GROWTH_ALLOWANCE_BYTES;

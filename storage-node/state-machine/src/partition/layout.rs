@@ -27,6 +27,9 @@ pub enum ItemOrder {
 }
 
 impl ItemLayout {
+    /// The first layout with a single order.
+    pub const SINGLE: Self = Self(2);
+
     /// The order that the items have, or are moving to.
     pub fn target(self) -> ItemOrder {
         if matches!(self.0 % 4, 1 | 2) { ItemOrder::Single } else { ItemOrder::ByBucket }

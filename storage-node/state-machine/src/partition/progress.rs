@@ -3,7 +3,7 @@
 //! ```text
 //! format u8 (1) │ applied? u8 │ term u64 │ index u64 │ clock u64 │ counter u64 │ request id period u64
 //!               │ history from u64 │ history bytes u64 │ last effects u64 │ has tree nodes or deadlines? u8
-//!               │ last message u64 │ messages from u64
+//!               │ last message u64 │ messages from u64 │ largest value u64
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -14,7 +14,7 @@ use crate::engine::{StateError, StateResult, StateView};
 use crate::keys::{self, GroupRecord};
 
 const FORMAT: u8 = 1;
-const LENGTH: usize = 3 + 10 * 8;
+const LENGTH: usize = 3 + 11 * 8;
 
 /// The progress of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -41,6 +41,8 @@ pub struct Progress {
     pub last_message: u64,
     /// The history has all messages after this revision, even if it keeps no changes.
     pub messages_from: u64,
+    /// No value or tree node has been larger. It bounds the memory of a read from the disk.
+    pub largest_value_bytes: u64,
 }
 
 impl Progress {
@@ -68,6 +70,11 @@ impl Progress {
         self.has_tree_nodes_or_deadlines |= other.has_tree_nodes_or_deadlines;
         self.last_message = self.last_message.max(other.last_message);
         self.messages_from = self.messages_from.max(other.messages_from);
+        self.largest_value_bytes = self.largest_value_bytes.max(other.largest_value_bytes);
+    }
+
+    pub(super) fn record_value(&mut self, value: &[u8]) {
+        self.largest_value_bytes = self.largest_value_bytes.max(value.len() as u64);
     }
 
     /// Whether the history may have changes or messages up to this revision.
@@ -91,6 +98,7 @@ impl Progress {
         out.put_u8(self.has_tree_nodes_or_deadlines.into());
         out.put_u64(self.last_message);
         out.put_u64(self.messages_from);
+        out.put_u64(self.largest_value_bytes);
         out.freeze()
     }
 
@@ -117,6 +125,7 @@ impl Progress {
             has_tree_nodes_or_deadlines: bytes.get_u8() != 0,
             last_message: bytes.get_u64(),
             messages_from: bytes.get_u64(),
+            largest_value_bytes: bytes.get_u64(),
         })
     }
 }
@@ -138,6 +147,7 @@ mod tests {
             has_tree_nodes_or_deadlines: true,
             last_message: 12,
             messages_from: 11,
+            largest_value_bytes: 13,
         };
         let bytes = progress.encode();
         assert_eq!(bytes.len(), LENGTH);

@@ -143,7 +143,7 @@ pub fn count_items(
     let mut page = ScanPage::default();
     let mut bytes = 0;
     for range in item_ranges(descriptor).filter_map(|range| range.starting_at(position)) {
-        let mut items = state.iterate(&range, false)?;
+        let mut items = state.iterate_uncached(&range)?;
         while let Some((record, value)) = items.current() {
             let key = keys::user_key(record);
             let (_, expires_at_ms) =
@@ -173,13 +173,15 @@ pub fn estimate_items(
 ) -> StateResult<ScanPage> {
     let all: Vec<_> = item_ranges(descriptor).collect();
     let mut position = Bytes::new();
-    let mut count = 0;
+    let mut counted = ScanPage::default();
     loop {
         let page = count_items(state, descriptor, &position, limits, clock_ms)?;
-        count += page.count;
+        counted.count += page.count;
+        counted.expiring_count += page.expiring_count;
+        counted.deadline_sum_ms += page.deadline_sum_ms;
         position = page.last_examined_key;
         if !page.more {
-            return Ok(ScanPage { count, ..ScanPage::default() });
+            return Ok(counted);
         }
         let begun = all.iter().filter(|range| range.start <= position).cloned();
         let read: Vec<_> =
@@ -191,8 +193,13 @@ pub fn estimate_items(
             0 => continue,
             bytes => (bytes, state.approximate_bytes(&all)),
         };
+        let scaled = |count: u64| count.saturating_mul(whole.max(part)) / part;
+        let expiring_count = scaled(counted.expiring_count);
+        let mean_deadline_ms = counted.deadline_sum_ms / counted.expiring_count.max(1) as f64;
         return Ok(ScanPage {
-            count: count.saturating_mul(whole.max(part)) / part,
+            count: scaled(counted.count),
+            expiring_count,
+            deadline_sum_ms: mean_deadline_ms * expiring_count as f64,
             more: true,
             ..ScanPage::default()
         });

@@ -5,7 +5,8 @@
 //!   tree node in the backup  ─▶ tree node record
 //!   after the last item      ─▶ progress, membership, descriptor           as after a split
 //!
-//!   marker until then:   format u8 (1) │ length u8 │ descriptor │ next bucket u16 │ is started? u8 │ after
+//!   marker until then:   format u8 (1) │ length u8 │ descriptor │ next bucket u16 │ largest value u64
+//!                        │ is started? u8 │ after
 //!   after:               tree node u64 │ key                           only if the bucket is started
 //! ```
 //!
@@ -49,6 +50,8 @@ pub struct RestoreMarker {
     /// The last restored key of this bucket, and its last restored tree node or 0; none: the bucket is not
     /// started.
     pub after: Option<(Bytes, u64)>,
+    /// See [`Progress::largest_value_bytes`].
+    pub largest_value_bytes: u64,
 }
 
 /// Converts an item or a tree node of a bucket. `clock_ms` is the clock of the partition when it was saved. None:
@@ -82,7 +85,7 @@ pub fn restored_item(
         restore.started_ms.saturating_add(deadline_ms.saturating_sub(clock_ms))
     };
     let expiry = (expires_at_ms > 0).then(|| keys::expiry(owned.table, bucket, expires_at_ms, &item.key));
-    let key = keys::item(owned.table, bucket, &item.key);
+    let key = owned.item_record(bucket, &item.key);
     let stored = StoredItem { version: item.version, expires_at_ms, content, value: item.value };
     Some(RestoredItem { key, value: stored.encode(), expiry, tree_node_count: stored.tree_node_count() })
 }
@@ -92,11 +95,12 @@ pub fn restored_item(
 pub fn restored_group(
     view: &dyn StateView,
     group: PartitionId,
-    owned: &Descriptor,
+    marker: &RestoreMarker,
     replicas: &[Replica],
     revision: u64,
     restore: &TableRestore,
 ) -> StateResult<[(Bytes, Bytes); 3]> {
+    let owned = &marker.owned;
     let mut has_tree_nodes_or_deadlines = false;
     for bucket in owned.buckets.iter() {
         for range in [keys::tree_nodes_of(owned.table, bucket), keys::due_by(owned.table, bucket, u64::MAX)] {
@@ -111,6 +115,7 @@ pub fn restored_group(
         // The backup has no history.
         history_from: counter,
         has_tree_nodes_or_deadlines,
+        largest_value_bytes: marker.largest_value_bytes,
         ..Progress::default()
     };
     Ok(first_records(group, progress, owned, replicas))
@@ -119,7 +124,7 @@ pub fn restored_group(
 impl RestoreMarker {
     /// The marker of a restore that begins.
     pub fn new(owned: Descriptor) -> Self {
-        Self { owned, bucket: owned.buckets.first, after: None }
+        Self { owned, bucket: owned.buckets.first, after: None, largest_value_bytes: 0 }
     }
 
     /// Whether all buckets are complete.
@@ -145,6 +150,7 @@ impl RestoreMarker {
         out.put_u8(owned.len() as u8);
         out.put_slice(&owned);
         out.put_u16(self.bucket.0);
+        out.put_u64(self.largest_value_bytes);
         out.put_u8(self.after.is_some().into());
         if let Some((key, number)) = &self.after {
             out.put_u64(*number);
@@ -166,9 +172,10 @@ impl RestoreMarker {
         }
         let owned = Descriptor::decode(&bytes.split_to(length))?;
         let bucket = Bucket(bytes.try_get_u16().map_err(truncated)?);
+        let largest_value_bytes = bytes.try_get_u64().map_err(truncated)?;
         let is_started = bytes.try_get_u8().map_err(truncated)? != 0;
         let number = is_started.then(|| bytes.try_get_u64()).transpose().map_err(truncated)?;
-        Ok(Self { owned, bucket, after: number.map(|number| (bytes, number)) })
+        Ok(Self { owned, bucket, after: number.map(|number| (bytes, number)), largest_value_bytes })
     }
 }
 

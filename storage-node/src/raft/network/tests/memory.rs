@@ -124,13 +124,14 @@ impl SnapshotSource for Commands {
         self.0.iter().map(|command| command.len() as u64).sum()
     }
 
-    fn files(&self, folder: &Path) -> io::Result<SnapshotFileIterator> {
+    fn files(&self, folder: &Path, from: &Bytes) -> io::Result<SnapshotFileIterator> {
         let folder = folder.to_owned();
         let parts: Vec<_> = self.0.chunks(100).map(|commands| commands.join(&b'\n')).collect();
-        Ok(Box::new(parts.into_iter().enumerate().map(move |(number, part)| {
+        let skipped = from.len();
+        Ok(Box::new(parts.into_iter().enumerate().skip(skipped).map(move |(number, part)| {
             let path = folder.join(format!("{number:06}.commands"));
             fs::write(&path, part)?;
-            Ok(path)
+            Ok(state_machine::engine::ExportedFile { path, end: vec![0; number + 1].into() })
         })))
     }
 }

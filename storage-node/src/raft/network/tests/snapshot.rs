@@ -1,6 +1,7 @@
 //! Snapshots that arrive damaged or at the wrong replica.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,8 @@ use openraft::storage::Snapshot;
 use placement::{PartitionId, ReplicaId};
 use proto::internal::snapshot_chunk::Chunk;
 use proto::internal::{SnapshotChunk, SnapshotEnd, SnapshotFile, SnapshotHead};
+use tokio::io::{AsyncReadExt as _, copy};
+use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Status};
 
 use super::exchange::Recorder;
@@ -119,4 +122,61 @@ async fn a_snapshot_can_be_rejected_or_cancelled() {
     for node in [&sender, &receiver] {
         eventually("nothing of the snapshot is left", || node.scratch_is_empty()).await;
     }
+}
+
+/// Forwards connections, and breaks the first one that has carried more than this.
+async fn unreliable_proxy(target: String, max_bytes: u64) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let has_broken = Arc::new(AtomicBool::new(false));
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut server = TcpStream::connect(&target).await.unwrap();
+            let has_broken = Arc::clone(&has_broken);
+            tokio::spawn(async move {
+                let (requests, mut to_client) = client.split();
+                let (mut responses, mut to_server) = server.split();
+                let mut requests =
+                    requests.take(if has_broken.load(Ordering::SeqCst) { u64::MAX } else { max_bytes });
+                tokio::select! {
+                    _ = copy(&mut requests, &mut to_server) => has_broken.store(true, Ordering::SeqCst),
+                    _ = copy(&mut responses, &mut to_client) => {}
+                }
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_broken_transfer_continues_after_the_complete_files() {
+    const FILES: usize = 40;
+    const FILE_BYTES: usize = 1_000_000;
+    let book = Arc::new(TestAddressBook::default());
+    let sender = Node::start(1, &book).await;
+    let receiver = Node::start(2, &book).await;
+    let recorder = Arc::new(Recorder::default());
+    receiver.add_replica(1, 2, recorder.clone());
+    let proxy = unreliable_proxy(book.peer_address(node_id(2)).unwrap(), 30_500_000).await;
+    book.0.lock().insert(node_id(2), proxy);
+    let commands: Vec<Bytes> = (0..100 * FILES).map(|number| format!("{number:09999}").into()).collect();
+    let expected: Vec<_> = commands.chunks(100).map(|commands| commands.join(&b'\n')).collect();
+
+    let mut factory = sender.peers.factory(PartitionId(1), ReplicaId(1), all_applied());
+    let mut network = factory.new_snapshot_client(2, &ReplicaLocation { node: node_id(2) }).await;
+    let snapshot = Snapshot {
+        meta: SnapshotMeta::default(),
+        snapshot: SnapshotFiles::Lazy(Arc::new(Commands(commands))),
+    };
+    let option = RPCOption::new(Duration::from_secs(1));
+    network.full_snapshot(Vote::new_committed(1, 1), snapshot, std::future::pending(), option).await.unwrap();
+
+    assert!(*recorder.installed.lock() == [expected]);
+    let sent_files = sender.peers.counters().read().snapshot_bytes_sent as usize / FILE_BYTES;
+    assert!((FILES..FILES + 20).contains(&sent_files), "{sent_files} files were sent");
+    assert!(
+        sender.peers.counters().read().snapshot_bytes_sent as usize > FILES * FILE_BYTES,
+        "nothing has broken"
+    );
+    eventually("nothing of the snapshot is left", || receiver.scratch_is_empty()).await;
 }

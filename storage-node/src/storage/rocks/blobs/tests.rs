@@ -67,7 +67,7 @@ fn blob_files_are_rewritten_only_while_they_have_much_garbage() {
     let collect_down_to = |spare_bytes, bytes: u64| {
         state.find_garbage();
         for _ in 0..6_000 {
-            state.collect_garbage(spare_bytes).unwrap();
+            state.tune(spare_bytes).unwrap();
             if state.file_bytes() < bytes {
                 return;
             }
@@ -79,7 +79,7 @@ fn blob_files_are_rewritten_only_while_they_have_much_garbage() {
     write(&state, 0, (0..400).step_by(4), 10_000);
     let files = blob_files::list(&state.db);
     state.find_garbage();
-    state.collect_garbage(u64::MAX).unwrap();
+    state.tune(u64::MAX).unwrap();
     state.compact();
     assert_eq!(blob_files::list(&state.db), files, "a fifth of garbage stays");
     // The disk is full.

@@ -52,7 +52,7 @@ impl Fixture {
             }
             source.write(changes).unwrap();
             let files = source.pin().export(vec![range(table)], folder.path());
-            state.replace(&files.map(Result::unwrap).collect::<Vec<_>>()).unwrap();
+            state.replace(&files.map(|file| file.unwrap().path).collect::<Vec<_>>()).unwrap();
         }
         Self { state, options, folder }
     }

@@ -28,6 +28,8 @@ pub const MAX_SMALL_MEMORY_BYTES: usize = 4 << 20;
 /// A value of the largest default size fits, together with its copy.
 const MAX_MEDIUM_MEMORY_BYTES: usize = 17 << 20;
 const MAX_INLINE_WORK_BYTES: usize = 512 << 10;
+/// The most work and memory of a command that runs only to prefetch its tree nodes.
+pub const MAX_REHEARSAL_BYTES: usize = 128 << 10;
 /// The first records count until the command ends. That saves an allocation for each.
 const MAX_UNTRACKED_BYTES: usize = 256 << 10;
 
@@ -118,6 +120,15 @@ impl Meter {
             tracked_bytes: None,
             output_bytes: 0,
             script_bytes: 0,
+        }
+    }
+
+    /// A meter that interrupts its command after [`MAX_REHEARSAL_BYTES`].
+    pub fn for_rehearsal() -> Self {
+        Self {
+            cost: Cost { work_bytes: MAX_INLINE_WORK_BYTES - MAX_REHEARSAL_BYTES, memory_bytes: 0 },
+            script_bytes: MAX_SMALL_MEMORY_BYTES - MAX_REHEARSAL_BYTES,
+            ..Self::new(Tier::Inline)
         }
     }
 

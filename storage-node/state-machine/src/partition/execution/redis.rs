@@ -12,11 +12,15 @@ use commands::{Command, Context, Environment, Error, Reply, Store};
 use placement::Slot;
 use proto::internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse, WatchedKey};
 
-use super::meter::{MAX_SMALL_MEMORY_BYTES, MAX_WRITTEN_BYTES, Tier};
+use super::meter::{MAX_SMALL_MEMORY_BYTES, MAX_WRITTEN_BYTES, Meter, Tier};
 use super::redis_store::RedisStore;
 use super::store::{PartitionStore, Writer};
 use super::{Host, Interruption, ReadView};
+use crate::engine::StateView;
 use crate::partition::descriptor::Descriptor;
+use crate::partition::read::Clocks;
+use crate::partition::read_set::ReadProgress;
+use crate::partition::removals::Removals;
 
 /// The size of a reply in a response, without its contents.
 const REPLY_OVERHEAD_BYTES: usize = 8;
@@ -71,6 +75,39 @@ pub fn read(
     run_units(request, host, |unit, response| {
         with_view(&mut |view| unit.run(PartitionStore::for_read(view), host, response))
     })
+}
+
+/// Runs one command of a request up to its first write, and discards the result. It reads the tree nodes that it
+/// will need later. It is incomplete if the disk or its limit has stopped it.
+pub(in crate::partition) fn rehearse(
+    request: &ExecuteRequest,
+    position: usize,
+    state: &dyn StateView,
+    descriptor: &Descriptor,
+) -> ReadProgress {
+    let lines = request.commands.get(position..=position);
+    let Some((environment, lines)) = request.environment.as_ref().zip(lines) else {
+        return ReadProgress::complete(0);
+    };
+    let host = Host {
+        scripts: None,
+        subscribers: None,
+        removals: &Removals::new(0),
+        random: &|| 0,
+        elapsed: &|| Duration::ZERO,
+        max_time: Duration::MAX,
+    };
+    let view = ReadView { state, descriptor, clocks: Clocks::at(0), revision: 0, tier: Tier::Inline };
+    let mut partition = PartitionStore::for_read(view);
+    partition.meter = Meter::for_rehearsal();
+    let before = partition.meter.cost().work_bytes;
+    let unit = Unit { request, environment, lines };
+    let Ok(slot) = unit.slot(descriptor) else { return ReadProgress::complete(0) };
+    let mut store = RedisStore::new(partition, unit, None, slot);
+    let outcome = unit.run_commands(&mut store, host, &mut PartialResponse::default());
+    let is_interrupted = matches!(outcome, Err(Error::Interrupted));
+    let is_complete = !(is_interrupted && matches!(store.take_interruption(), Interruption::NeedsTier(_)));
+    ReadProgress { bytes: store.partition.meter.cost().work_bytes - before, is_complete }
 }
 
 pub fn has_script(request: &ExecuteRequest) -> bool {

@@ -18,6 +18,7 @@ use crate::watch::reader;
 use crate::watch::resume_token::RangePosition;
 
 mod limits;
+mod read_sets;
 mod retry_records;
 mod space;
 mod storage;

@@ -89,7 +89,9 @@ fn a_partition_has_tree_nodes_only_if_one_is_in_the_restored_range() {
         }
         engine.write(changes).unwrap();
         let mut changes = Changes::default();
-        for (key, value) in restored_group(&*engine, GROUP, &owned(), &replicas(), 70, &restore).unwrap() {
+        for (key, value) in
+            restored_group(&*engine, GROUP, &RestoreMarker::new(owned()), &replicas(), 70, &restore).unwrap()
+        {
             changes.put(key, value);
         }
         engine.write(changes).unwrap();
@@ -105,17 +107,19 @@ fn the_marker_is_pinned_and_read_back() {
     let mut marker = RestoreMarker::new(owned());
     let descriptor = owned().encode();
     let head = [&[1, descriptor.len() as u8][..], &descriptor].concat();
-    assert_eq!(marker.encode(), [&head[..], &[0, 0, 0]].concat());
+    assert_eq!(marker.encode(), [&head[..], &[0; 11]].concat());
     marker.bucket = Bucket(3);
+    marker.largest_value_bytes = 7;
     for after in [None, Some((Bytes::new(), 0)), Some((Bytes::from_static(b"key"), 9))] {
         marker.after = after;
         assert_eq!(RestoreMarker::decode(marker.encode()), Ok(marker.clone()));
     }
-    assert_eq!(marker.encode(), [&head[..], &[0, 3, 1], &9_u64.to_be_bytes(), b"key"].concat());
+    let position = [&[0, 3][..], &7_u64.to_be_bytes(), &[1], &9_u64.to_be_bytes(), b"key"].concat();
+    assert_eq!(marker.encode(), [&head[..], &position].concat());
     assert!(!marker.is_complete());
     marker.bucket = Bucket(4);
     assert!(marker.is_complete());
-    for length in 0..head.len() + 11 {
+    for length in 0..head.len() + 19 {
         assert!(RestoreMarker::decode(marker.encode().slice(..length)).is_err(), "{length}");
     }
     assert!(RestoreMarker::decode(Bytes::from_static(&[2, 0])).unwrap_err().contains("format 2"));
@@ -133,7 +137,9 @@ fn a_restored_partition_serves_reads_and_removes_expired_items() {
         changes.put(restored.key, restored.value);
         restored.expiry.into_iter().for_each(|entry| changes.put(entry, Bytes::new()));
     }
-    for (key, value) in restored_group(&*engine, GROUP, &owned, &replicas(), 70, &restore).unwrap() {
+    for (key, value) in
+        restored_group(&*engine, GROUP, &RestoreMarker::new(owned), &replicas(), 70, &restore).unwrap()
+    {
         changes.put(key, value);
     }
     engine.write(changes).unwrap();
