@@ -17,10 +17,10 @@ pub const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// At most one for each replica of this node, by its group and its id.
 #[derive(Debug, Default)]
-pub struct InterruptedSnapshots(Mutex<HashMap<(u64, u64), Interrupted>>);
+pub struct InterruptedSnapshots(Mutex<HashMap<(u64, u64), PartialSnapshot>>);
 
 #[derive(Debug)]
-struct Interrupted {
+struct PartialSnapshot {
     transfer: u64,
     files: ReceivedFiles,
 }
@@ -31,7 +31,7 @@ impl InterruptedSnapshots {
         if count == 0 {
             return;
         }
-        self.0.lock().insert((route.group, route.to), Interrupted { transfer, files });
+        self.0.lock().insert((route.group, route.to), PartialSnapshot { transfer, files });
         let all = Arc::clone(self);
         tokio::spawn(async move {
             tokio::time::sleep(RESUME_TIMEOUT).await;
@@ -57,7 +57,7 @@ impl InterruptedSnapshots {
         self.0.lock().is_empty()
     }
 
-    fn delete_if(&self, route: Route, is_useless: impl Fn(&Interrupted) -> bool) {
+    fn delete_if(&self, route: Route, is_useless: impl Fn(&PartialSnapshot) -> bool) {
         let replica = (route.group, route.to);
         let mut all = self.0.lock();
         if all.get(&replica).is_some_and(is_useless) {

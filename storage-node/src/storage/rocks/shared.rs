@@ -17,7 +17,7 @@ use crate::seams::{clock, threads};
 use crate::storage::errors::Errors;
 use crate::storage::options::RocksStateOptions;
 
-type Found = Result<Option<Bytes>, rocksdb::Error>;
+type Lookup = Result<Option<Bytes>, rocksdb::Error>;
 
 pub(super) struct Shared {
     pub errors: Arc<Errors>,
@@ -48,7 +48,7 @@ impl Shared {
     pub fn get(
         &self,
         options: impl Fn() -> ReadOptions,
-        read: impl Fn(ReadOptions) -> Found,
+        read: impl Fn(ReadOptions) -> Lookup,
     ) -> StateResult<Option<Bytes>> {
         if !self.must_leave_worker() {
             return self.timed(|| read(options()));
@@ -65,7 +65,7 @@ impl Shared {
     }
 
     /// Reads a key, and records how long that took.
-    pub fn timed(&self, read: impl FnOnce() -> Found) -> StateResult<Option<Bytes>> {
+    pub fn timed(&self, read: impl FnOnce() -> Lookup) -> StateResult<Option<Bytes>> {
         let began = clock::now();
         let found = read().map_err(|why| self.errors.of("cannot be read", why))?;
         self.read_latency.record(began.elapsed(), found.as_ref().map_or(0, Bytes::len));
