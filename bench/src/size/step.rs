@@ -63,8 +63,8 @@ pub enum Step {
     Backup,
     /// Restore that backup as another table, and drop it.
     Restore,
-    /// Add a node, and wait until it has a replica.
-    AddNode,
+    /// Add two nodes, and wait until they have replicas.
+    AddNodes,
     /// Kill a server, and wait until it serves again.
     Kill,
     /// Delete nine of ten keys. Reads fail afterwards.
@@ -87,8 +87,8 @@ pub struct Subject {
 
 impl Step {
     pub fn needs_trilith(self) -> bool {
-        use Step::{AddNode, Backup, Batch, Dbsize, Index, Info, Restore, Scan};
-        matches!(self, Batch | Scan | Dbsize | Info | Index | Backup | Restore | AddNode)
+        use Step::{AddNodes, Backup, Batch, Dbsize, Index, Info, Restore, Scan};
+        matches!(self, Batch | Scan | Dbsize | Info | Index | Backup | Restore | AddNodes)
     }
 
     /// Returns what the clients saw, if the step has any.
@@ -137,7 +137,13 @@ impl Step {
             Self::Dbsize => subject.print_reply(&["DBSIZE"]).await,
             Self::Info => subject.print_reply(&["INFO", "keyspace"]).await,
             Self::Index => {
-                cluster.administer("table alter default --index=rank=$.rank:number").await.map(drop)
+                cluster.administer("table alter default --index=rank=$.rank:number").await?;
+                poll(async || {
+                    let table = cluster.administer("table describe default").await?;
+                    ensure!(table["indexes"][0]["state"] != "failed", "the build of the index has failed");
+                    Ok(table["indexes"][0]["state"] == "ready")
+                })
+                .await
             }
             Self::Backup => {
                 cluster.administer(&format!("backup store {store}")).await?;
@@ -147,7 +153,7 @@ impl Step {
                 cluster.administer("restore default --as=restored").await?;
                 cluster.administer("table drop restored --yes").await.map(drop)
             }
-            Self::AddNode => subject.add_node().await,
+            Self::AddNodes => subject.add_nodes().await,
             Self::Kill => subject.cluster.restart_first().await,
             Self::Shrink => {
                 let nodes = cluster.grpc_endpoints().len() as u64;
@@ -286,8 +292,8 @@ impl Subject {
         Ok(())
     }
 
-    async fn add_node(&mut self) -> anyhow::Result<()> {
-        let nodes = self.cluster.grpc_endpoints().len() + 1;
+    async fn add_nodes(&mut self) -> anyhow::Result<()> {
+        let nodes = self.cluster.grpc_endpoints().len() + 2;
         self.cluster.grow_to(nodes).await?;
         self.cluster.administer(&format!("table alter default --replicas={nodes}")).await?;
         poll(async || {
