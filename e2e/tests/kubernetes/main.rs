@@ -17,6 +17,7 @@ mod emergencies;
 mod faults;
 mod fence;
 mod full_volume;
+mod growth;
 mod grpc_stubs;
 mod held_evictions;
 mod helm_wait;
@@ -87,7 +88,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 37] = [
+static SCENARIOS: [Scenario; 38] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -125,6 +126,7 @@ static SCENARIOS: [Scenario; 37] = [
     scenario(35, "helm-wait", Api, |stage| Box::pin(helm_wait::run(stage))),
     scenario(36, "migration", Machines, |stage| Box::pin(migration::run(stage))),
     scenario(37, "held-evictions", Machines, |stage| Box::pin(held_evictions::run(stage))),
+    scenario(38, "growth", Volumes, |stage| Box::pin(growth::run(stage))),
 ];
 
 /// These run only on request, by their names.

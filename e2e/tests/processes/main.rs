@@ -17,6 +17,7 @@ mod events;
 mod examples;
 mod faults;
 mod first_node;
+mod full_volumes;
 mod grpc;
 mod health;
 mod ipv6;
