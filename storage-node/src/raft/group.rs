@@ -14,6 +14,7 @@ use placement::{NodeId, PartitionId, ReplicaId, TableId};
 use proto::internal::command;
 use state_machine::engine::{PinnedState, StateEngine, StateError, StateResult};
 use state_machine::partition::execution::{Proposal, WriteRequest};
+use state_machine::partition::expiry::Sweep;
 use state_machine::partition::read::ReadResult;
 use state_machine::partition::read_set::ReadSet;
 use state_machine::partition::{CommandResult, Descriptor};
@@ -118,6 +119,8 @@ pub struct Group {
     applied: Arc<AppliedState>,
     /// The earliest expiry of the items that are being removed.
     expiring_from_ms: AtomicU64,
+    /// How far their removal has come.
+    sweep: Mutex<Option<Sweep>>,
     /// The maximum size of the history while a disk is nearly full. Otherwise `u64::MAX`.
     max_history_bytes: AtomicU64,
     /// The latest version of the table's settings that this replica has proposed.

@@ -11,7 +11,7 @@ use proto::internal::{
 use state_machine::engine::StateResult;
 use state_machine::keys;
 use state_machine::partition::execution::{Proposal, WriteRequest};
-use state_machine::partition::expiry::{count_due, due_keys, earliest_deadline};
+use state_machine::partition::expiry::{Sweep, earliest_deadline};
 use state_machine::partition::history::{
     Retention, effective_retention, has_continuous_backup, has_implicit_history, kept_bytes, trim_revision,
     trim_saved,
@@ -85,43 +85,61 @@ impl Group {
         let revision = self.applied.progress().counter;
         let next_ms = self.expire_between(from_ms, now_ms).await;
         self.applied.note_due(*next_ms.as_ref().unwrap_or(&from_ms));
+        *self.sweep.lock() = None;
         self.expiring_from_ms.store(u64::MAX, Ordering::Release);
         // A damaged record of the expiry index must not cause entries without a pause.
         Ok(next_ms? <= now_ms && self.applied.progress().counter > revision)
     }
 
-    /// Proposes one entry, if any items are due. Returns when to search again.
+    /// Removes the items with these deadlines. Returns when to search again.
     async fn expire_between(&self, from_ms: u64, now_ms: u64) -> Result<u64, GroupError> {
+        let mut sweep = Sweep::new(from_ms..=now_ms);
+        while self.expire_next(&mut sweep).await? && !self.expiry_needs_space() {}
         // A later merge records the deadlines of its buckets.
         let Some(descriptor) = &self.applied.descriptor() else { return Ok(u64::MAX) };
-        let search = || due_keys(&*self.engine, descriptor, &(from_ms..=now_ms), MAX_EXPIRED_ITEMS);
-        let keys = if self.engine.has_slow_reads() { threads::block_in_place(search) } else { search() }?;
-        if !keys.is_empty() {
-            let reads = |owned| ReadSet::of_keys(owned, keys.iter().cloned());
-            if let Some(prefetch) = self.prefetch(UserId::SYSTEM, Purpose::Writes, reads) {
-                prefetch.await;
-            }
-            let result = self.propose(WriteRequest::Expire(keys), None).await?;
-            if !matches!(result, CommandResult::Operation(response) if response.content.is_none()) {
-                return Err(GroupError::Rejected("the partition is frozen, or an item is damaged"));
-            }
-        }
         let horizon_ms = match self.applied.progress().has_tree_nodes_or_deadlines {
             true => now_ms.saturating_add(EXPIRY_HORIZON_MS),
             false => u64::MAX,
         };
-        Ok(earliest_deadline(&*self.engine, descriptor, &(from_ms..=horizon_ms))?)
+        Ok(self.search_expiry(|| earliest_deadline(&*self.engine, descriptor, &(from_ms..=horizon_ms)))?)
     }
 
-    /// The number of expired items that are not removed yet, if this replica is the leader.
+    /// Proposes one entry, if any items are due. Returns whether the sweep continues.
+    async fn expire_next(&self, sweep: &mut Sweep) -> Result<bool, GroupError> {
+        let Some(descriptor) = &self.applied.descriptor() else { return Ok(false) };
+        let before = sweep.position().clone();
+        let keys = self.search_expiry(|| sweep.next_keys(&*self.engine, descriptor, MAX_EXPIRED_ITEMS))?;
+        if keys.is_empty() {
+            return Ok(false);
+        }
+        let has_more = keys.len() == MAX_EXPIRED_ITEMS && *sweep.position() > before;
+        *self.sweep.lock() = Some(sweep.clone());
+        let reads = |owned| ReadSet::of_keys(owned, keys.iter().cloned());
+        if let Some(prefetch) = self.prefetch(UserId::SYSTEM, Purpose::Writes, reads) {
+            prefetch.await;
+        }
+        match self.propose(WriteRequest::Expire(keys), None).await? {
+            CommandResult::Operation(response) if response.content.is_none() => Ok(has_more),
+            _ => Err(GroupError::Rejected("the partition is frozen, or an item is damaged")),
+        }
+    }
+
+    /// Leaves the worker thread once for all reads of a search.
+    fn search_expiry<T>(&self, search: impl FnOnce() -> T) -> T {
+        if self.engine.has_slow_reads() { threads::block_in_place(search) } else { search() }
+    }
+
+    /// The number of expired items that are not removed yet, if this replica is the leader. It omits the buckets
+    /// that a running sweep has passed.
     pub fn expired_keys(&self) -> StateResult<u64> {
         let expiring_ms = self.expiring_from_ms.load(Ordering::Acquire);
         let from_ms = self.applied.next_due_ms().min(expiring_ms);
         let now_ms = self.leader_clock_ms();
-        match self.applied.descriptor().filter(|_| from_ms <= now_ms && self.is_leader()) {
-            Some(descriptor) => count_due(&*self.engine, &descriptor, &(from_ms..=now_ms)),
-            None => Ok(0),
-        }
+        let Some(owned) = self.applied.descriptor().filter(|_| from_ms <= now_ms && self.is_leader()) else {
+            return Ok(0);
+        };
+        let sweep = self.sweep.lock().clone().unwrap_or_else(|| Sweep::new(from_ms..=now_ms));
+        self.search_expiry(|| sweep.count_until(now_ms, &*self.engine, &owned))
     }
 
     /// Whether the group has this version of the table's settings, or a newer one.

@@ -197,6 +197,7 @@ impl Group {
             engine,
             applied,
             expiring_from_ms: AtomicU64::new(u64::MAX),
+            sweep: Mutex::default(),
             max_history_bytes: AtomicU64::new(u64::MAX),
             proposed_settings_version: AtomicU64::new(0),
             saved_revision: Mutex::default(),

@@ -1,4 +1,4 @@
-//! The memory of large writes, the history on a full disk, and the sessions of an idle partition.
+//! The memory of large writes, the history on a full disk, expiry, and the sessions of an idle partition.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -73,6 +73,19 @@ async fn a_limited_history_drops_its_oldest_changes_only_for_new_ones() {
     assert_eq!(first_kept_after(1, Some(2 << 20)).await, first);
     assert_eq!(first_kept_after(3, Some(2 << 20)).await, first + 3);
     assert_eq!(first_kept_after(3, None).await, first + 3);
+}
+
+#[tokio::test]
+async fn one_sweep_removes_more_expired_items_than_an_entry_holds() {
+    let site = leader().await;
+    let put = |key: u32| PutRequest { key: key.to_string().into(), ttl_ms: 10, ..PutRequest::default() };
+    let puts = (0..2_500).map(|key| site.group.propose(Proposal::operation(put(key)), None));
+    futures::future::try_join_all(puts).await.unwrap();
+    CLOCK_MS.set(100);
+    assert_eq!(site.group.expired_keys().unwrap(), 2_500);
+    assert!(!site.group.expire().await.unwrap());
+    assert_eq!(site.group.expired_keys().unwrap(), 0);
+    assert!((0..2_500).all(|key| site.value(&key.to_string()).is_none()));
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use proto::internal::{Command, CommandBatch, command};
 use super::execution::{
     Bounds, EvaluatedEntry, Evaluator, Host, Interruption, PinnedPartition, Proposal, Tier, WriteRequest,
 };
-use super::expiry::due_keys;
+use super::expiry::Sweep;
 use super::operations::wrong_epoch;
 use super::state::ApplyError;
 use super::{CommandResult, PartitionState};
@@ -87,7 +87,7 @@ impl PartitionState {
 
     /// The proposal that removes all items which have expired by this time.
     pub fn expiry(&self, now_ms: u64, engine: &dyn StateEngine) -> Proposal {
-        let keys = due_keys(engine, &self.descriptor, &(0..=now_ms), usize::MAX);
+        let keys = Sweep::new(0..=now_ms).next_keys(engine, &self.descriptor, usize::MAX);
         WriteRequest::Expire(keys.expect("the state can be read")).into()
     }
 

@@ -12,8 +12,8 @@ use super::*;
 use crate::change::{ChangeKind, StoredChange};
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
-use crate::partition::execution::Proposal;
-use crate::partition::expiry::is_exact;
+use crate::partition::execution::{Proposal, WriteRequest};
+use crate::partition::expiry::{Sweep, is_exact};
 use crate::partition::operations::MAX_OPERATION_READ_BYTES;
 use crate::partition::read::{Clocks, ReadResult, read_key, scan_page};
 use crate::partition::sessions::SessionUsage;
@@ -304,6 +304,28 @@ fn a_write_to_a_key_of_another_partition_is_rejected() {
     let ResultKind::Failure(failure) = it.run(1, put(foreign.unwrap(), "1")) else { panic!() };
     assert_eq!(failure.reason(), Reason::WrongEpoch);
     assert_eq!(it.partition.progress.counter, 0);
+}
+
+#[test]
+fn a_sweep_never_searches_before_the_first_key_that_it_has_found_last() {
+    let mut it = fixture();
+    for key in ["a", "b", "c", "d", "e"] {
+        it.run(1000, PutRequest { ttl_ms: 500, ..put(key, "1") });
+    }
+    let owned = it.partition.descriptor;
+    let mut sweep = Sweep::new(0..=1500);
+    let all = sweep.clone().next_keys(&*it.engine, &owned, usize::MAX).unwrap();
+    assert_eq!(sweep.next_keys(&*it.engine, &owned, 3).unwrap(), all[..3]);
+    // An entry can have room for only some of the keys.
+    it.entry(1500, vec![WriteRequest::Expire(all[..2].to_vec()).into()]);
+    assert_eq!(sweep.next_keys(&*it.engine, &owned, 2).unwrap(), all[2..4]);
+
+    let bucket = owned.bucket_of(&all[0]).unwrap();
+    let mut passed = Changes::default();
+    passed.put(keys::expiry(owned.table, bucket, 1500, &all[0]), Bytes::new());
+    it.engine.write(passed).unwrap();
+    assert_eq!(sweep.count_until(2000, &*it.engine, &owned).unwrap(), 3);
+    assert_eq!(sweep.next_keys(&*it.engine, &owned, usize::MAX).unwrap(), all[2..]);
 }
 
 #[test]
