@@ -1,7 +1,7 @@
 //! The steps of a run.
 
-use std::cell::RefCell;
-use std::time::{Duration, Instant};
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use futures::future::try_join_all;
@@ -24,7 +24,7 @@ const LOADED_PIPELINE_BYTES: usize = 64 << 10;
 /// No key expires during a run, or before the next one.
 const TTL_SECONDS: &str = "10000000";
 /// A step fails if the volumes do not reach their state in this time.
-const WAIT_TIMEOUT: Duration = Duration::from_mins(30);
+const WAIT_TIMEOUT: Duration = Duration::from_hours(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A server is idle if it has written less than this for each of these polls.
 const IDLE_BYTES: u64 = 1 << 20;
@@ -69,7 +69,7 @@ pub enum Step {
     Kill,
     /// Delete nine of ten keys. Reads fail afterwards.
     Delete,
-    /// The same by a TTL of a second.
+    /// Write each key once. Nine of ten expire together at the end of the measured time, which ends this step.
     Expire,
     /// Wait until the volumes use less than a fifth of the size of all values.
     Shrink,
@@ -101,14 +101,24 @@ impl Step {
             command("HSET", &[&neighbour(key, "hash")], &["field", &rand::random::<u32>().to_string()])
         };
         let load = match self {
-            Self::Load => subject.for_all_keys(1, |key| Ok(vec![set(key, &[])?])).await?,
+            Self::Load => subject.for_all_keys(|_, key| Ok(vec![set(key, &[])?])).await?,
             Self::LoadTypes => {
                 let counter = |key: &[u8]| command("SET", &[&neighbour(key, "counter")], &["1"]);
-                subject.for_all_keys(1, |key| Ok(vec![set_with_ttl(key)?, counter(key), hset(key)])).await?
+                subject.for_all_keys(|_, key| Ok(vec![set_with_ttl(key)?, counter(key), hset(key)])).await?
             }
-            Self::Delete => subject.for_all_keys(10, |key| Ok(vec![command("DEL", &[key], &[])])).await?,
+            Self::Delete => {
+                let delete = |number, key: &[u8]| is_removed(number).then(|| command("DEL", &[key], &[]));
+                subject.for_all_keys(|number, key| Ok(Vec::from_iter(delete(number, key)))).await?
+            }
             Self::Expire => {
-                subject.for_all_keys(10, |key| Ok(vec![command("EXPIRE", &[key], &["1"])])).await?
+                let deadline = SystemTime::now() + subject.duration;
+                let deadline_ms = deadline.duration_since(UNIX_EPOCH)?.as_millis().to_string();
+                let options = ["PXAT", &deadline_ms];
+                let options = |number| if is_removed(number) { &options[..] } else { &[] };
+                let load = subject.for_all_keys(|number, key| Ok(vec![set(key, options(number))?])).await?;
+                sleep(deadline.duration_since(SystemTime::now()).context("the load needs more --seconds")?)
+                    .await;
+                load
             }
             Self::Get => subject.read(subject.clients, 1, gets).await?,
             Self::Pipeline => subject.read(1, GROUP_KEYS, gets).await?,
@@ -175,23 +185,22 @@ impl Subject {
         try_join_all(endpoints.iter().cycle().take(clients).map(|at| Client::connect(at, false))).await
     }
 
-    /// Sends commands for all keys, and waits until the servers are idle. With a `step` above 1, each such key is
-    /// left out.
+    /// Sends the commands for each key and its number, and waits until the servers are idle.
     async fn for_all_keys(
         &self,
-        step: u64,
-        commands: impl Fn(&[u8]) -> anyhow::Result<Vec<Command>>,
+        commands: impl Fn(u64, &[u8]) -> anyhow::Result<Vec<Command>>,
     ) -> anyhow::Result<Measurement> {
-        let numbers = (0..self.data.keys).filter(|number| step == 1 || number % step > 0);
-        let operations = numbers.clone().count();
-        let numbers = RefCell::new(numbers);
+        let operations = Cell::new(0);
+        let numbers = RefCell::new(0..self.data.keys);
         let pipeline_keys = LOADED_PIPELINE_BYTES.div_ceil(self.data.value_bytes).min(2 * GROUP_KEYS);
         let began = Instant::now();
         run_clients(self.connect(LOADERS).await?, async |mut client| {
             loop {
                 let mut pipeline = Vec::new();
                 for number in numbers.borrow_mut().by_ref().take(pipeline_keys) {
-                    pipeline.extend(commands(&key(number))?);
+                    let commands = commands(number, &key(number))?;
+                    operations.update(|count| count + usize::from(!commands.is_empty()));
+                    pipeline.extend(commands);
                 }
                 if pipeline.is_empty() {
                     return Ok(());
@@ -200,6 +209,7 @@ impl Subject {
             }
         })
         .await?;
+        let operations = operations.get();
         let per_second = operations as f64 / began.elapsed().as_secs_f64();
         self.wait_until_idle().await?;
         Ok(Measurement { per_second, operations, ..Measurement::default() })
@@ -314,6 +324,11 @@ fn command(name: &str, keys_and_values: &[&[u8]], options: &[&str]) -> Command {
         .chain(options)
         .map(Vec::from)
         .collect()
+}
+
+/// Nine of ten keys are deleted or expire.
+fn is_removed(number: u64) -> bool {
+    !number.is_multiple_of(10)
 }
 
 fn gets(keys: &[Vec<u8>]) -> Vec<Command> {
