@@ -6,6 +6,7 @@ use proto::v1::{DescribeTableRequest, DescribeTableResponse, Failure, KeyCount, 
 
 use super::Member;
 use crate::router::Context;
+use crate::router::whole_table::Counting;
 use crate::seams::clock;
 
 /// After this time, a table is described without the number of its keys.
@@ -35,7 +36,7 @@ impl Member {
                 self.router.count_quickly(&context, &request.name).await.ok()
             }
             KeyCounting::Exact => {
-                let keys = self.router.count(context, &request.name, false).await?.keys;
+                let keys = self.router.count(context, &request.name, false, Counting::Exact).await?.keys;
                 Some(KeyCount { keys, is_estimate: false })
             }
         };

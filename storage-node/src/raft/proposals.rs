@@ -103,7 +103,7 @@ impl QueuedProposal {
 
     /// None for a command.
     fn user(&self) -> Option<UserId> {
-        self.proposal.write().map(|write| write.user().map_or(UserId::SYSTEM, UserId))
+        user_of(&self.proposal)
     }
 
     /// Whether the client of an operation has given up. Slow writes would otherwise build a backlog that never
@@ -220,6 +220,11 @@ impl fmt::Debug for QueueHold {
     }
 }
 
+/// None: the proposal is a command.
+fn user_of(proposal: &Proposal) -> Option<UserId> {
+    proposal.write().map(|write| write.user().map_or(UserId::SYSTEM, UserId))
+}
+
 impl Proposals {
     /// Queues a command behind all earlier ones. It may be applied although the receiver is dropped.
     pub fn push(
@@ -240,7 +245,7 @@ impl Proposals {
         services: Option<CommandServices>,
         prefetch: impl Future<Output = ()> + Send + 'static,
     ) -> oneshot::Receiver<Outcome> {
-        let user = proposal.write().and_then(WriteRequest::user).map_or(UserId::SYSTEM, UserId);
+        let user = user_of(&proposal).unwrap_or(UserId::SYSTEM);
         let mut queue = self.queue.lock();
         let write = (user, queue.last_number + 1);
         queue.turns.prefetching.insert(write);

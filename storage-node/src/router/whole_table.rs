@@ -28,9 +28,12 @@ const MAX_COUNTED_BYTES: u64 = 256 << 20;
 /// A network disk reads this much in a tenth of a second.
 const MAX_SAMPLE_BYTES: u64 = 16 << 20;
 
+/// How the items of a partition are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Counting {
+pub enum Counting {
+    /// All of them, in one read snapshot.
     Exact,
+    /// A large partition is estimated from its first items.
     Estimate { stale: bool },
 }
 
@@ -65,28 +68,16 @@ impl ItemCount {
 }
 
 impl Router {
-    /// Counts the items of a table, or only those in partitions that this node leads. Each partition
-    /// is counted in one read snapshot.
+    /// Counts the items of a table, or only those in partitions that this node leads.
     pub async fn count(
         self: &Arc<Self>,
         context: &Context,
         table: &str,
         only_led_here: bool,
+        counting: Counting,
     ) -> Result<ItemCount, Failure> {
         let AdmittedRead { permit, .. } = self.admit_read(context, table, &[]).await?;
-        self.count_partitions(context, &permit, table, only_led_here, Counting::Exact).await
-    }
-
-    /// The same, but large partitions are estimated from their first items.
-    pub async fn estimate_count(
-        self: &Arc<Self>,
-        context: &Context,
-        table: &str,
-        only_led_here: bool,
-    ) -> Result<ItemCount, Failure> {
-        let AdmittedRead { permit, .. } = self.admit_read(context, table, &[]).await?;
-        self.count_partitions(context, &permit, table, only_led_here, Counting::Estimate { stale: false })
-            .await
+        self.count_partitions(context, &permit, table, only_led_here, counting).await
     }
 
     /// Counts the items of a table, and estimates those of large partitions. All users may read this

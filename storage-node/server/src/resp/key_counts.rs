@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use placement::{Table, TableId};
 use storage_node::router::Context;
-use storage_node::router::whole_table::ItemCount;
+use storage_node::router::whole_table::{Counting, ItemCount};
 use storage_node::seams::clock;
 use storage_node::security::access::Caller;
 use tokio::sync::watch;
@@ -52,7 +52,8 @@ impl KeyCounts {
             let context = Context::with_timeout(server.operations.protocol(), COUNT_TIMEOUT, Caller::System);
             let name = table.name.clone();
             tokio::spawn(async move {
-                let last = router.estimate_count(&context, name.as_str(), only_led_here).await.ok();
+                let counting = Counting::Estimate { stale: false };
+                let last = router.count(&context, name.as_str(), only_led_here, counting).await.ok();
                 state.send_replace(CountState::after(last, context.received_at.elapsed()));
             });
         }

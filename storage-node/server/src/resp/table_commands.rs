@@ -13,6 +13,7 @@ use state_machine::partition::execution::kind_of;
 use state_machine::partition::read::key_hash;
 use storage_node::router::AdmittedRead;
 use storage_node::router::key_scan::KeyScan;
+use storage_node::router::whole_table::Counting;
 use storage_node::router::whole_table::FromKey;
 use storage_node::security::access::Action;
 
@@ -239,7 +240,7 @@ pub async fn count(server: &RespServer, table: &str) -> Result<Reply, CommandErr
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let count = async {
         let member = server.operations.member()?;
-        member.router.count(&context, table, server.redirects()).await
+        member.router.count(&context, table, server.redirects(), Counting::Exact).await
     };
     let count = count.await?.keys;
     Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))

@@ -83,8 +83,9 @@ impl PartitionRestore {
     /// Continues at the position of a marker.
     pub fn new(restorer: &Restorer, target: Target, table: Arc<TableBackup>, marker: RestoreMarker) -> Self {
         let mut target = target;
-        let first_file = table.file(target.owned.buckets.first);
-        let is_single = first_file.is_some_and(|file| saved_buckets(file, Bucket(0)) == target.owned.buckets);
+        let first = target.owned.buckets.first;
+        let is_single =
+            table.file(first).is_some_and(|file| saved_buckets(file, first) == target.owned.buckets);
         if is_single && target.owned.has_all_buckets() && target.owned.buckets.count() > 1 {
             target.owned.layout = ItemLayout::SINGLE;
         }

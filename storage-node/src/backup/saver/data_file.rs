@@ -47,6 +47,7 @@ impl NodeBackup {
     pub(super) async fn write_file(
         &self,
         partition: &PinnedPartition,
+        estimated_bytes: u64,
     ) -> Result<Option<BackupFile>, SaveError> {
         let table = partition.table;
         let buckets = partition.buckets;
@@ -73,10 +74,7 @@ impl NodeBackup {
             rest: BucketScan::all_of(partition.part()).into(),
             encoder: DataFileEncoder::new(catalog.store(), entry),
         };
-        let pinned = partition.clone();
-        let bytes =
-            threads::blocking(move || buckets.iter().map(|bucket| pinned.approximate_bytes(bucket)).sum());
-        let mut upload = catalog.store().upload_of_size(&path, bytes.await);
+        let mut upload = catalog.store().upload_of_size(&path, estimated_bytes);
         let mut has_more = true;
         let mut written = 0;
         while has_more {

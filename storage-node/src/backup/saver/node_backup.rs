@@ -54,6 +54,14 @@ pub(super) enum SaveError {
     State(#[from] StateError),
 }
 
+struct PlannedFile {
+    partition: PinnedPartition,
+    /// An estimate.
+    bytes: u64,
+    /// The same file in the previous backup.
+    unchanged: Option<BackupFile>,
+}
+
 impl NodeBackup {
     pub fn new(
         stores: Arc<Stores>,
@@ -107,11 +115,11 @@ impl NodeBackup {
             files.extend(self.plan(partition, &previous).await);
         }
         let mut writing = JoinSet::new();
-        for (partition, unchanged) in files {
+        for file in files {
             let Ok(turn) = Arc::clone(&self.turns).acquire_owned().await else { return };
             let backup = Arc::clone(&self);
             writing.spawn(async move {
-                backup.save_file(partition, unchanged).await;
+                backup.save_file(file).await;
                 drop(turn);
             });
         }
@@ -155,11 +163,7 @@ impl NodeBackup {
     /// Plans the files of a partition. Completes those that have not changed since the previous backup,
     /// and returns the others. With retention, it returns the unchanged files too: they are read first, because
     /// this backup may cause the deletion of the last intact one.
-    async fn plan(
-        &self,
-        partition: PinnedPartition,
-        previous: &[BackupFile],
-    ) -> Vec<(PinnedPartition, Option<BackupFile>)> {
+    async fn plan(&self, partition: PinnedPartition, previous: &[BackupFile]) -> Vec<PlannedFile> {
         let of_table = previous.iter().filter(|file| file.table == partition.table.0);
         let of_table: Vec<(BucketRange, &BackupFile)> =
             of_table.filter_map(|file| Some((buckets_of(file)?, file))).collect();
@@ -177,7 +181,7 @@ impl NodeBackup {
         let must_verify = self.stores.config().backup_keep.is_some()
             && simulation::is_enabled(Rule::DamagedFilesAreSavedAgain);
         let mut unfinished = Vec::new();
-        for (buckets, _) in planned {
+        for (buckets, bytes) in planned {
             let is_same = |(run, file): &&(BucketRange, &BackupFile)| {
                 *run == buckets
                     && file.revision == partition.revision
@@ -194,7 +198,10 @@ impl NodeBackup {
             });
             match unchanged {
                 Some(file) if !must_verify => progress.complete(partition.table, buckets, file),
-                unchanged => unfinished.push((PinnedPartition { buckets, ..partition.clone() }, unchanged)),
+                unchanged => {
+                    let partition = PinnedPartition { buckets, ..partition.clone() };
+                    unfinished.push(PlannedFile { partition, bytes, unchanged });
+                }
             }
         }
         unfinished
@@ -213,7 +220,7 @@ impl NodeBackup {
     }
 
     /// Saves a file, unless an unchanged one is intact. Errors only delay it.
-    async fn save_file(&self, partition: PinnedPartition, unchanged: Option<BackupFile>) {
+    async fn save_file(&self, PlannedFile { partition, bytes, unchanged }: PlannedFile) {
         if let Some(file) = unchanged {
             match self.verify(&file).await {
                 Ok(()) => return self.progress.lock().complete(partition.table, partition.buckets, file),
@@ -222,7 +229,7 @@ impl NodeBackup {
         }
         let mut errors = 0;
         loop {
-            match self.write_file(&partition).await {
+            match self.write_file(&partition, bytes).await {
                 Ok(Some(file)) => {
                     self.progress.lock().complete(partition.table, partition.buckets, file);
                     return;

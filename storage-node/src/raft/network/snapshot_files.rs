@@ -54,12 +54,13 @@ pub fn export(
 #[derive(Debug)]
 pub struct ReceivedFiles {
     files: Vec<PathBuf>,
+    bytes: u64,
     folder: Arc<ScratchFolder>,
 }
 
 impl ReceivedFiles {
     pub(in crate::raft) fn new(files: Vec<PathBuf>, folder: Arc<ScratchFolder>) -> Self {
-        Self { files, folder }
+        Self { bytes: files.iter().map(|path| size_of(path)).sum(), files, folder }
     }
 
     pub(super) fn folder(&self) -> &Arc<ScratchFolder> {
@@ -67,13 +68,14 @@ impl ReceivedFiles {
     }
 
     /// Adds a complete file of the folder.
-    pub(super) fn push(&mut self, file: PathBuf) {
+    pub(super) fn push(&mut self, file: PathBuf, bytes: u64) {
         self.files.push(file);
+        self.bytes += bytes;
     }
 
     /// The size of the files.
     pub(super) fn bytes(&self) -> u64 {
-        self.files.iter().map(|path| size_of(path)).sum()
+        self.bytes
     }
 
     /// The files, in the order in which they were sent.

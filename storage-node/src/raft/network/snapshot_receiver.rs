@@ -278,7 +278,7 @@ async fn finish(file: Option<OpenFile>, files: &mut ReceivedFiles) -> Result<(),
         )));
     }
     threads::blocking(move || file.sync_all()).await.map_err(storage_error)?;
-    files.push(path);
+    files.push(path, written);
     Ok(())
 }
 

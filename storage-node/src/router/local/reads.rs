@@ -140,8 +140,7 @@ async fn read_in_tier(
 fn large_value_bytes(group: &Group, kind: &OperationKind) -> Option<usize> {
     let engine = group.engine();
     let owned = engine.has_large_values().then(|| group.applied().descriptor())??;
-    let bytes_of = |key: &Bytes| engine.large_value_bytes(&owned.item_record(owned.bucket_of(key)?, key));
-    kind.keys().into_iter().find_map(bytes_of)
+    kind.keys().into_iter().find_map(|key| owned.large_value_bytes(key, engine))
 }
 
 /// Counts the reads of an operation as load of the partition.

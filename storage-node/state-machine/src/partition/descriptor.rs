@@ -6,6 +6,7 @@ use prost::Message;
 use proto::internal;
 
 use super::layout::{ItemLayout, ItemOrder, SHARED_BUCKET};
+use crate::engine::StateEngine;
 use crate::keys;
 
 /// The table, the buckets and the epoch of a partition.
@@ -108,6 +109,12 @@ impl Descriptor {
     /// The database key under which an item of this bucket is written.
     pub fn item_record(&self, bucket: Bucket, key: &[u8]) -> Bytes {
         keys::item(self.table, self.layout.place_of(bucket), key)
+    }
+
+    /// The size of the value of a key, if the engine knows that it is large.
+    pub fn large_value_bytes(&self, key: &[u8], engine: &dyn StateEngine) -> Option<usize> {
+        let bucket = engine.has_large_values().then(|| self.bucket_of(key))??;
+        engine.large_value_bytes(&self.item_record(bucket, key))
     }
 
     /// The buckets in which the items are stored. For a part of a partition, see [`Self::includes`].

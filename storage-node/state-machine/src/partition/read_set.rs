@@ -104,7 +104,7 @@ impl ReadSet {
         let mut probed_keys = 0;
         let mut probed_bytes = 0;
         reads.retain(|read| {
-            if self.has_large_value(&read.key, engine) {
+            if self.descriptor.large_value_bytes(&read.key, engine).is_some() {
                 return false;
             }
             if probed_keys == MAX_PROBED_KEYS || probed_bytes > MAX_PROBED_BYTES {
@@ -122,11 +122,6 @@ impl ReadSet {
     /// disk. The reader meets an error again.
     pub fn prefetch(&self, position: usize, engine: &dyn StateEngine) -> usize {
         self.reads.get(position).map_or(0, |read| self.read(read, engine, true).bytes)
-    }
-
-    fn has_large_value(&self, key: &[u8], engine: &dyn StateEngine) -> bool {
-        let record = || self.descriptor.bucket_of(key).map(|bucket| self.descriptor.item_record(bucket, key));
-        engine.has_large_values() && record().and_then(|record| engine.large_value_bytes(&record)).is_some()
     }
 
     fn read(&self, read: &KeyRead, engine: &dyn StateEngine, may_block: bool) -> ReadProgress {
