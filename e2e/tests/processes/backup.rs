@@ -38,7 +38,7 @@ mod store;
 mod store_failures;
 mod tables;
 
-fn admin(cluster: &Cluster) -> anyhow::Result<Admin> {
+pub fn admin(cluster: &Cluster) -> anyhow::Result<Admin> {
     Ok(cluster.client()?.admin().with_deadline(TIMEOUT))
 }
 
@@ -72,19 +72,19 @@ async fn limit_rate(admin: &Admin, bytes_per_second: &str) -> anyhow::Result<()>
 }
 
 /// Starts a backup, and returns its id.
-async fn start_backup(admin: &Admin) -> anyhow::Result<String> {
+pub async fn start_backup(admin: &Admin) -> anyhow::Result<String> {
     let started = admin.start_backup(StartBackupRequest {}).await?;
     Ok(started.job.context("the response has no job")?.id)
 }
 
-async fn progress(admin: &Admin, id: &str) -> anyhow::Result<(JobStatus, BackupJob)> {
+pub async fn progress(admin: &Admin, id: &str) -> anyhow::Result<(JobStatus, BackupJob)> {
     let response = admin.get_job(GetJobRequest { id: id.to_owned() }).await?.status.unwrap_or_default();
     let job = response.job.clone().context("the response has no job")?;
     Ok((response, job))
 }
 
 /// Waits until a job ends, which must succeed.
-async fn await_job(admin: &Admin, id: &str) -> anyhow::Result<()> {
+pub async fn await_job(admin: &Admin, id: &str) -> anyhow::Result<()> {
     let job = until("the job ends", async || {
         let (response, job) = progress(admin, id).await?;
         let JobStatus { bytes, total_bytes, problem, .. } = response;

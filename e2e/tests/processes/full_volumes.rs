@@ -17,6 +17,8 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep};
 use trilith_client::{Operation, PutOptions, Table};
 
+use crate::backup::{admin, await_job, progress, start_backup};
+
 /// It has one partition, as in a new cluster.
 const TABLE: &str = "default";
 const HISTORY_TABLE: &str = "history";
@@ -30,7 +32,7 @@ const BATCH_KEYS: u64 = 200;
 const CLIENTS: u64 = 2;
 const CLIENT_KEYS: usize = 50;
 const CLIENT_PAUSE: Duration = Duration::from_millis(20);
-const QUEUE_LENGTH: i64 = 20_000;
+const QUEUE_LENGTH: i64 = 5_000;
 /// A call outlasts a kill.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Each round has a backup, a time without faults, and a kill.
@@ -154,6 +156,7 @@ async fn overwrite_and_read(
 async fn use_queue(addresses: &[std::net::SocketAddr], stop: &AtomicBool) -> anyhow::Result<u64> {
     let mut pushed = 0_u64;
     let mut last_popped = 0;
+    let mut count = 0;
     for address in addresses.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
         sleep(CLIENT_PAUSE).await;
         let Ok(mut connection) = Connection::open(*address).await else { continue };
@@ -172,40 +175,33 @@ async fn use_queue(addresses: &[std::net::SocketAddr], stop: &AtomicBool) -> any
                 let number = str::from_utf8(element.bytes()?)?.parse()?;
                 ensure!(number > last_popped, "{number} has left the queue after {last_popped}");
                 last_popped = number;
+                count += 1;
             }
             sleep(CLIENT_PAUSE).await;
         }
     }
-    Ok(last_popped)
+    Ok(count)
 }
 
 /// Returns the most memory and disk space that a node has used in each round.
 async fn run_rounds(scenario: &Scenario, cluster: &mut Cluster) -> anyhow::Result<Vec<[u64; 2]>> {
     let end = Instant::now() + duration_or(180);
+    let admin = admin(cluster)?;
     let mut peaks = Vec::new();
     while Instant::now() < end {
         let terms_before = terms(cluster).await?;
         let quiet_until = Instant::now() + QUIET_TIME;
-        let endpoints = cluster.endpoints();
-        let is_saved = AtomicBool::new(false);
-        let backup = async {
-            commands::trilith(&endpoints, &["backup", "now"]).await?.success()?;
-            is_saved.store(true, Ordering::Relaxed);
-            anyhow::Ok(())
-        };
-        let measure = async {
-            let mut peak = [0; 2];
-            while Instant::now() < quiet_until || !is_saved.load(Ordering::Relaxed) {
-                for node in 0..cluster.node_count() {
-                    let memory =
-                        cluster.memory_of(node).with_context(|| format!("node {node} has exited"))?;
-                    peak = [peak[0].max(memory), peak[1].max(files::disk_bytes(cluster.data(node)?))];
-                }
-                sleep(Duration::from_secs(1)).await;
+        // A backup has a low priority, so it takes minutes on a busy machine.
+        let backup = start_backup(&admin).await?;
+        let mut peak = [0; 2];
+        while Instant::now() < quiet_until || progress(&admin, &backup).await?.1.ended_ms == 0 {
+            for node in 0..cluster.node_count() {
+                let memory = cluster.memory_of(node).with_context(|| format!("node {node} has exited"))?;
+                peak = [peak[0].max(memory), peak[1].max(files::disk_bytes(cluster.data(node)?))];
             }
-            Ok(peak)
-        };
-        let ((), peak) = tokio::try_join!(backup, measure)?;
+            sleep(Duration::from_secs(1)).await;
+        }
+        await_job(&admin, &backup).await?;
         ensure!(terms(cluster).await? == terms_before, "a leader has changed without a fault");
         let victim = peaks.len() % cluster.node_count();
         peaks.push(peak);
