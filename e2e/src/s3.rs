@@ -12,6 +12,7 @@ use crate::curl::curl;
 use crate::process::Process;
 use crate::{network, until};
 
+const SECRET_FILE: &str = "aws_secret_access_key";
 const BUCKET: &str = "backups";
 const ACCESS_KEY: &str = "test";
 
@@ -42,9 +43,14 @@ impl S3Server {
 
     /// Starts the server again with a new secret key, and writes that to the folder with the credentials.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
+        self.set_client_secret(&format!("secret-{}", rand::random::<u64>()))?;
+        self.restart_with_client_secret().await
+    }
+
+    /// Starts the server again with the secret key that the clients have.
+    pub async fn restart_with_client_secret(&mut self) -> anyhow::Result<()> {
         self.kill();
-        let secret_key = format!("secret-{}", rand::random::<u64>());
-        self.set_client_secret(&secret_key)?;
+        let secret_key = fs::read_to_string(self.credentials().join(SECRET_FILE))?;
         let address = self.address;
         let command = [
             "env".to_owned(),
@@ -73,7 +79,7 @@ impl S3Server {
 
     /// Changes the secret key in the folder with the credentials, but not that of the server.
     pub fn set_client_secret(&self, secret_key: &str) -> anyhow::Result<()> {
-        Ok(fs::write(self.credentials().join("aws_secret_access_key"), secret_key)?)
+        Ok(fs::write(self.credentials().join(SECRET_FILE), secret_key)?)
     }
 
     pub fn address(&self) -> SocketAddr {

@@ -25,6 +25,8 @@ const PART_BYTES: usize = 8 << 20;
 const MAX_EXPECTED_PARTS: u64 = 4_000;
 /// While these parts are sent, the next one is filled.
 const PARTS_IN_FLIGHT: usize = 2;
+/// A smaller file is written again after a failure, so the error shows at once.
+const LARGE_FILE_BYTES: u64 = 256 << 20;
 
 /// Why a store or a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -90,6 +92,8 @@ impl BackupError {
 #[derive(Clone)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
+    /// The same objects. Its requests are retried for minutes, because a failed upload cannot continue.
+    large_uploads: Arc<dyn ObjectStore>,
     /// The folder within the store.
     root: ObjectPath,
     keys: KeyRing,
@@ -112,7 +116,8 @@ impl Store {
 
     /// A store on other objects, for tests and simulations.
     pub fn with_objects(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, root: ObjectPath::default(), keys: KeyRing::new(None) }
+        let large_uploads = Arc::clone(&objects);
+        Self { objects, large_uploads, root: ObjectPath::default(), keys: KeyRing::new(None) }
     }
 
     /// The same store with the keys in the text of an `encryption_key`.
@@ -185,7 +190,8 @@ impl Store {
     /// The same for a file of about this size. Above 31 GiB, it needs more memory: 0.75 MiB for each GiB.
     pub fn upload_of_size(&self, path: &str, bytes: u64) -> Upload {
         let part_bytes = PART_BYTES.max((bytes / MAX_EXPECTED_PARTS) as usize);
-        let writer = BufWriter::with_capacity(Arc::clone(&self.objects), self.location(path), part_bytes);
+        let objects = if bytes < LARGE_FILE_BYTES { &self.objects } else { &self.large_uploads };
+        let writer = BufWriter::with_capacity(Arc::clone(objects), self.location(path), part_bytes);
         let writer = writer.with_max_concurrency(PARTS_IN_FLIGHT);
         Upload { path: self.name(path), writer: Some(writer) }
     }

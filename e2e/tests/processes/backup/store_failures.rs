@@ -1,12 +1,14 @@
 //! The store fails in several ways. Writes continue, the reason is shown, and the backup is completed
 //! later.
 
-use std::env;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
+use std::{env, fs};
 
 use anyhow::ensure;
+use backup_store::Store;
 use e2e::disk::Disk;
+use e2e::s3::S3Server;
 use e2e::{Scenario, TIMEOUT, limit, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -58,6 +60,33 @@ async fn a_backup_waits_for_an_s3_server_that_rejects_requests() -> anyhow::Resu
         (Fault::Full(&disk), "507 Insufficient Storage"),
     ];
     check(&scenario, store, &faults).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
+async fn the_upload_of_a_large_file_continues_after_an_outage() -> anyhow::Result<()> {
+    let mut server = S3Server::start(Ipv4Addr::LOCALHOST.into(), &env::temp_dir()).await?;
+    let store = Store::open(&server.url().parse()?, Some(&server.credentials()))?;
+    let half = vec![7; 30 << 20];
+    let mut upload = store.upload_of_size("large", 1 << 30);
+    upload.write(half.clone().into()).await?;
+    server.kill();
+    let rest = async {
+        upload.write(half.clone().into()).await?;
+        anyhow::Ok(upload.finish().await?)
+    };
+    let outage = async {
+        for _ in 0..3 {
+            ensure!(store.check("outage").await.is_err(), "the store responds");
+        }
+        server.restart_with_client_secret().await
+    };
+    tokio::try_join!(rest, outage)?;
+    ensure!(
+        fs::read(server.objects().join("trilith/large"))? == half.repeat(2),
+        "the file has other content"
+    );
+    Ok(())
 }
 
 /// Creates a backup during each fault. Its reason must contain the text.

@@ -12,8 +12,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
-use object_store::path::Path as ObjectPath;
-use object_store::{ClientConfigKey, ObjectStore, ObjectStoreScheme, RetryConfig};
+use object_store::{BackoffConfig, ClientConfigKey, ObjectStore, ObjectStoreScheme, RetryConfig};
 use placement::ClusterId;
 
 use super::{Store, describe};
@@ -27,17 +26,19 @@ const MAX_RETRIES: usize = 3;
 /// A failed request is not repeated after this time. One request takes at most 30 s, which is the default
 /// of `object_store`.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The same for the parts of a large file. A repeated request keeps its signature and its credentials, which may
+/// expire after five minutes.
+const PART_RETRY_TIMEOUT: Duration = Duration::from_mins(4);
+const MIN_PART_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Options of an object store, and the keys of the store.
 type Credentials = (Vec<(String, String)>, KeyRing);
 
-/// Opens an object store. The builders have the same methods, but no common trait. Later options replace
-/// earlier ones. The first key of an endpoint takes precedence over the others.
+/// Opens the two clients of an object store. The builders have the same methods, but no common trait. Later
+/// options replace earlier ones. The first key of an endpoint takes precedence over the others.
 macro_rules! connect {
     ($url:expr, $options:expr, $builder:ident, $key:ident, $endpoint:ident $(, $other:ident)*) => {{
-        let retries =
-            RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
-        let mut builder = $builder::from_env().with_url($url.location().as_str()).with_retry(retries);
+        let mut builder = $builder::from_env().with_url($url.location().as_str());
         for (name, value) in $options {
             if name == "endpoint" {
                 builder = builder.with_config($key::$endpoint, value);
@@ -51,8 +52,23 @@ macro_rules! connect {
         $(let endpoint = endpoint.or_else(|| builder.get_config_value(&$key::$other));)*
         let allow_http = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
         let builder = builder.with_config($key::Client(ClientConfigKey::AllowHttp), allow_http.to_string());
-        Arc::new(builder.build().map_err(|error| invalid(&error))?)
+        let build = |retries| -> Result<Arc<dyn ObjectStore>, BackupError> {
+            Ok(Arc::new(builder.clone().with_retry(retries).build().map_err(|error| invalid(&error))?))
+        };
+        (build(retries())?, build(part_retries())?)
     }};
+}
+
+fn retries() -> RetryConfig {
+    RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() }
+}
+
+fn part_retries() -> RetryConfig {
+    RetryConfig {
+        max_retries: PART_RETRY_TIMEOUT.div_duration_f64(MIN_PART_BACKOFF) as usize,
+        retry_timeout: PART_RETRY_TIMEOUT,
+        backoff: BackoffConfig { init_backoff: MIN_PART_BACKOFF, ..BackoffConfig::default() },
+    }
 }
 
 /// Opens a store.
@@ -64,10 +80,8 @@ pub fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupE
     let (mut options, keys) = credentials.unwrap_or_else(|| (Vec::new(), KeyRing::new(None)));
     options.extend(url.options());
     let (scheme, root) = ObjectStoreScheme::parse(&url.location()).map_err(|error| invalid(&error))?;
-    let objects: Arc<dyn ObjectStore> = match scheme {
-        ObjectStoreScheme::Local => {
-            return Ok(Store { objects: open_folder(url)?, root: ObjectPath::default(), keys });
-        }
+    let (objects, large_uploads) = match scheme {
+        ObjectStoreScheme::Local => return Ok(Store { keys, ..Store::with_objects(open_folder(url)?) }),
         ObjectStoreScheme::AmazonS3 => {
             connect!(url, options, AmazonS3Builder, AmazonS3ConfigKey, S3Endpoint, Endpoint)
         }
@@ -79,7 +93,7 @@ pub fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupE
         }
         _ => return Err(BackupError::Options(format!("{url} is not supported"))),
     };
-    Ok(Store { objects, root, keys })
+    Ok(Store { objects, large_uploads, root, keys })
 }
 
 /// Creates the folder of a store, if it is one.
