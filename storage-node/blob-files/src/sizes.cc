@@ -7,6 +7,7 @@
 
 #include "handles.h"
 #include "rocksdb/metadata.h"
+#include "rocksdb/sst_file_manager.h"
 #include "rocksdb/table_properties.h"
 
 namespace {
@@ -101,4 +102,9 @@ extern "C" void trilith_blob_files(rocksdb_t* db, void (*push)(void*, uint64_t, 
   ColumnFamilyMetaData all;
   db->rep->GetColumnFamilyMetaData(&all);
   for (const auto& file : all.blob_files) push(out, file.blob_file_number, file.blob_file_size);
+}
+
+// A database without a file manager in its options has created one.
+extern "C" uint64_t trilith_all_file_bytes(rocksdb_t* db) {
+  return db->rep->GetDBOptions().sst_file_manager->GetTotalSize();
 }

@@ -12,6 +12,7 @@ type Append = unsafe extern "C" fn(*mut c_void, *const u8, usize);
 type Push = unsafe extern "C" fn(*mut c_void, u64, u64);
 
 unsafe extern "C" {
+    fn trilith_all_file_bytes(db: *mut rocksdb_t) -> u64;
     fn trilith_record_blob_sizes(options: *mut rocksdb_options_t, prefix_bytes: usize);
     fn trilith_blob_sizes(db: *mut rocksdb_t, append: Append, out: *mut c_void) -> bool;
     fn trilith_blob_files(db: *mut rocksdb_t, push: Push, out: *mut c_void);
@@ -52,4 +53,10 @@ pub fn list(db: &DB) -> Vec<(u64, u64)> {
     // SAFETY: all pointers are valid during the call, and C++ keeps none.
     unsafe { trilith_blob_files(db.as_raw_ptr(), push, (&raw mut files).cast()) };
     files
+}
+
+/// The size of all complete SST and blob files, also of those that no version of the database has.
+pub fn all_file_bytes(db: &DB) -> u64 {
+    // SAFETY: the pointer is valid during the call, and the file manager has a lock.
+    unsafe { trilith_all_file_bytes(db.as_raw_ptr()) }
 }

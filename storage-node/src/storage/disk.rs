@@ -4,13 +4,16 @@
 use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proto::internal::DiskLevel;
+use tokio::time::Instant;
 
-use super::compaction_headroom;
+use super::{StateFiles, compaction_headroom};
+use crate::seams::clock;
 
 /// The space for writes between two checks. On a small disk, it is a fraction of the disk instead.
 const MAX_BYTES_BETWEEN_CHECKS: u64 = 128 << 20;
@@ -19,6 +22,9 @@ const BYTES_BETWEEN_CHECKS_DIVISOR: u64 = 8;
 /// No disk fills faster.
 const MAX_BYTES_PER_MILLISECOND: u64 = 2 << 20;
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(20);
+/// The space of old files returns this long after their compaction at the latest. Reads keep them open, and the
+/// file system frees them with its next commit.
+const DELETION_DELAY: Duration = Duration::from_secs(1);
 
 /// At most this fraction of a disk is reserved for the node itself. A disk of size 0 is never
 /// nearly full: some file systems do not report their size.
@@ -35,9 +41,16 @@ const LOG_BUFFER_DIVISOR: u64 = 88;
 /// The space that the node reserves for itself. The process exits if its log or a compaction runs
 /// out of space.
 fn reserved_bytes(total: u64) -> u64 {
-    let needs =
-        compaction_headroom(total) + MAX_BYTES_BETWEEN_CHECKS.min(total / BYTES_BETWEEN_CHECKS_DIVISOR);
-    needs.min(total / MAX_RESERVED_DIVISOR)
+    (compaction_headroom(total) + bytes_between_checks(total)).min(total / MAX_RESERVED_DIVISOR)
+}
+
+fn bytes_between_checks(total: u64) -> u64 {
+    MAX_BYTES_BETWEEN_CHECKS.min(total / BYTES_BETWEEN_CHECKS_DIVISOR)
+}
+
+/// The part of the reserve for compactions.
+fn compaction_reserve(total: u64) -> u64 {
+    reserved_bytes(total) - bytes_between_checks(total)
 }
 
 /// Tells the space of the disk with a folder. Simulations replace it.
@@ -61,6 +74,29 @@ impl FileSystem for RealFileSystem {
     }
 }
 
+/// The space that compactions take for a moment. The reserve is there for it, so it stops no writes.
+#[derive(Debug, Default)]
+struct CompactionSpace {
+    files: Option<Weak<dyn StateFiles>>,
+    bytes: u64,
+    measured_at: Option<Instant>,
+}
+
+impl CompactionSpace {
+    /// Returns its size. The free space has grown by `freed_bytes` since the last call.
+    fn update(&mut self, freed_bytes: u64) -> u64 {
+        let now = clock::now();
+        let is_recent = self.measured_at.is_some_and(|at| now < at + DELETION_DELAY);
+        self.bytes = if is_recent { self.bytes.saturating_sub(freed_bytes) } else { 0 };
+        let measured = self.files.as_ref().and_then(Weak::upgrade).map(|files| files.compaction_bytes());
+        if let Some(bytes) = measured.filter(|bytes| *bytes >= self.bytes) {
+            self.bytes = bytes;
+            self.measured_at = Some(now);
+        }
+        self.bytes
+    }
+}
+
 /// Monitors the file system of the data folder.
 #[derive(Debug)]
 pub struct DiskMonitor {
@@ -71,6 +107,7 @@ pub struct DiskMonitor {
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
     used_bytes: AtomicU64,
+    compactions: Mutex<CompactionSpace>,
 }
 
 impl DiskMonitor {
@@ -90,6 +127,7 @@ impl DiskMonitor {
             free_bytes: AtomicU64::new(0),
             total_bytes: AtomicU64::new(0),
             used_bytes: AtomicU64::new(0),
+            compactions: Mutex::default(),
         };
         watch.refresh()?;
         let total = watch.total_bytes();
@@ -101,6 +139,11 @@ impl DiskMonitor {
             );
         }
         Ok(watch)
+    }
+
+    /// Lets the compactions of these files use their part of the reserve.
+    pub fn allow_compactions(&self, files: &Arc<dyn StateFiles>) {
+        self.compactions.lock().files = Some(Arc::downgrade(files));
     }
 
     /// The disk is nearly full if less than this is free.
@@ -115,12 +158,13 @@ impl DiskMonitor {
     /// Reads the disk usage again, and returns whether the disk is nearly full.
     pub fn refresh(&self) -> io::Result<bool> {
         let DiskSpace { free, total } = self.file_system.space(&self.path)?;
-        self.free_bytes.store(free, Ordering::Relaxed);
+        let freed = free.saturating_sub(self.free_bytes.swap(free, Ordering::Relaxed));
+        let compacting = self.compactions.lock().update(freed).min(compaction_reserve(total));
         self.total_bytes.store(total, Ordering::Relaxed);
         let before = self.nearly_full.load(Ordering::Relaxed);
         let needed = self.min_free_bytes();
         // Hysteresis: one more percent must be free before writes are accepted again.
-        let full = needed > 0 && free < needed + if before { total / 100 } else { 0 };
+        let full = needed > 0 && free + compacting < needed + if before { total / 100 } else { 0 };
         if full != before {
             self.nearly_full.store(full, Ordering::Relaxed);
             if full {
@@ -265,7 +309,61 @@ pub fn folder_size(folder: &Path) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use placement::{Bucket, TableId};
+    use state_machine::engine::{Changes, StateEngine as _};
+    use state_machine::keys;
+
     use super::*;
+    use crate::storage::{RocksState, RocksStateOptions};
+
+    const DISK_BYTES: u64 = 1 << 30;
+
+    /// A disk on which a folder may take this much.
+    #[derive(Debug)]
+    struct Room(AtomicU64);
+
+    impl FileSystem for Room {
+        fn space(&self, folder: &Path) -> io::Result<DiskSpace> {
+            Ok(DiskSpace { free: self.0.load(Ordering::Relaxed) - folder_size(folder), total: DISK_BYTES })
+        }
+    }
+
+    #[test]
+    fn the_new_files_of_a_compaction_stop_no_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = RocksStateOptions {
+            disk_bytes: Some(DISK_BYTES),
+            background_bytes_per_second: 20 << 20,
+            ..RocksStateOptions::default()
+        };
+        let state = RocksState::open(folder.path(), options).unwrap();
+        for round in 0..2_u32 {
+            let mut changes = Changes::default();
+            for number in 0..12_000 {
+                let key = keys::item(TableId(2), Bucket(1), &(2 * number + round).to_be_bytes());
+                changes.put(key, rand::random::<[u8; 1_024]>().to_vec().into());
+            }
+            state.write(changes).unwrap();
+            state.flush().unwrap();
+        }
+        let at_limit = folder_size(folder.path()) + reserved_bytes(DISK_BYTES);
+        let room = Arc::new(Room(AtomicU64::new(at_limit + (8 << 20))));
+        let disk = DiskMonitor::on(Arc::clone(&room) as _, folder.path(), 5).unwrap();
+        disk.allow_compactions(&(Arc::clone(&state) as _));
+
+        let mut least_free = u64::MAX;
+        std::thread::scope(|scope| {
+            let compaction = scope.spawn(|| state.compact());
+            while !compaction.is_finished() {
+                assert!(!disk.refresh().unwrap());
+                least_free = least_free.min(disk.free_bytes());
+            }
+        });
+        assert!(least_free < disk.min_free_bytes(), "the compaction has not used the reserve");
+        assert!(!disk.refresh().unwrap());
+        room.0.store(at_limit - (8 << 20), Ordering::Relaxed);
+        assert!(disk.refresh().unwrap(), "the compaction has ended");
+    }
 
     #[test]
     fn only_a_decline_near_the_limit_is_critical() {

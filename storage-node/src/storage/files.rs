@@ -54,4 +54,9 @@ pub trait StateFiles: Send + Sync {
 
     /// Finds large values that were overwritten or deleted, by a compaction of their keys.
     fn find_garbage(&self) {}
+
+    /// The space that the running compactions will free when they end. It does not wait for the disk.
+    fn compaction_bytes(&self) -> u64 {
+        0
+    }
 }

@@ -92,6 +92,7 @@ impl Member {
     }
 
     pub(super) fn start_file_tasks(&self, node: &Arc<Node>, files: Arc<dyn StateFiles>) {
+        node.disk.allow_compactions(&files);
         self.tasks
             .spawn("state options", maintenance::tune_state(Arc::clone(&files), Arc::clone(&node.disk)));
         self.tasks.spawn("blob files", maintenance::find_garbage(Arc::clone(&files), Arc::clone(&node.disk)));

@@ -127,6 +127,17 @@ impl StateFiles for RocksState {
     fn find_garbage(&self) {
         self.compact_keys_of_blobs();
     }
+
+    /// Their new files replace old ones of at least the same size. Old files that an iterator keeps do not count.
+    fn compaction_bytes(&self) -> u64 {
+        if self.property("rocksdb.num-running-compactions") == 0 {
+            return 0;
+        }
+        let all_bytes = blob_files::all_file_bytes(&self.db);
+        let needed_bytes =
+            self.property("rocksdb.total-sst-files-size") + self.property("rocksdb.total-blob-file-size");
+        all_bytes.saturating_sub(needed_bytes)
+    }
 }
 
 impl RocksState {
