@@ -81,7 +81,7 @@ export function Chart({ title, period, curves, format }: { title: string; period
       <figcaption>
         {title} {cursor !== null && <time dateTime={new Date(end).toISOString()}>{clock(end)}</time>}
       </figcaption>
-      <div class="plot" style={{ height: HEIGHT }}>
+      <div class="plot" style={{ height: `${HEIGHT}px` }}>
         <Marks period={period} />
         <div ref={container} aria-hidden="true" />
         {selected.length > 0 && <p class="tooltip">{selected.map(({ text }) => text).join('\n')}</p>}
@@ -113,7 +113,7 @@ function Marks({ period }: { period: Period }) {
   const [first, last] = rangeOf(period);
   const percent = (ms: number) => Math.min(100, Math.max(0, (100 * (ms - first)) / (last - first)));
   return (
-    <div class="marks" style={MARGIN}>
+    <div class="marks" style={{ inset: `${MARGIN.top}px ${MARGIN.right}px ${MARGIN.bottom}px ${MARGIN.left}px` }}>
       {visibleMarks(period).map(({ kind, from, to, text }) => (
         <span role="img" aria-label={text} class={kind} style={{ left: `${percent(from)}%`, right: `${100 - percent(to)}%` }} />
       ))}

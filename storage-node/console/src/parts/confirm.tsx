@@ -1,7 +1,7 @@
 // Buttons that change something, with a confirmation dialog.
 
 import type { ComponentChildren } from 'preact';
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import { Problem } from '../api/client';
 import { ErrorMessage } from './view';
@@ -13,7 +13,7 @@ import { ErrorMessage } from './view';
 export function useAction(action: () => Promise<unknown>) {
   const [state, setState] = useState<{ busy: boolean; problem?: Problem }>({ busy: false });
   const isMounted = useRef(true);
-  useEffect(() => () => void (isMounted.current = false), []);
+  useLayoutEffect(() => () => void (isMounted.current = false), []);
   const run = async () => {
     setState({ busy: true });
     try {

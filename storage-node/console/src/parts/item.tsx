@@ -1,7 +1,7 @@
 // The item editor. It saves an item only if the item has not changed since it was opened.
 
 import type { ComponentChildren } from 'preact';
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { Problem } from '../api/client';
 import { describeCollection, type Entry, formatKey, hasSameValue, type Key, read, remove, write } from '../api/items';
@@ -101,7 +101,8 @@ export function NewItem({ table, close, saved }: PanelProps & { saved: () => Pro
 /** The panel takes the focus when it opens, returns it when it closes, and closes with Escape. */
 function Panel({ label, title, close, children }: { label: string; title: string; close: () => void; children: ComponentChildren }) {
   const element = useRef<HTMLElement>(null);
-  useEffect(() => {
+  // Only a layout effect is cleaned up while the panel is still in the document.
+  useLayoutEffect(() => {
     const panel = element.current;
     const previous = document.activeElement;
     panel?.focus();

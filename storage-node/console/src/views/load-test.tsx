@@ -21,7 +21,7 @@ export function LoadTest({ table }: { table: string }) {
 /** A task that runs until it ends, is stopped, or the user leaves the page. */
 function useTask() {
   const [state, setState] = useState<{ busy: boolean; problem?: Problem }>({ busy: false });
-  const controller = useRef<AbortController>();
+  const controller = useRef<AbortController>(null);
   useEffect(() => () => controller.current?.abort(), []);
   const run = async (task: (stop: AbortSignal) => Promise<void>) => {
     const current = new AbortController();
@@ -147,12 +147,14 @@ function Measurements({ table }: { table: string }) {
         <TaskButtons name="Start" {...{ busy, stop, problem }} />
       </form>
       {results.current && (
-        <dl class="facts" role="status" aria-label={busy ? 'Running' : 'Result'}>
-          <Comparison name="Throughput (ops/s)" of={({ rate }) => Math.round(rate).toLocaleString('en')} results={results} />
-          <Comparison name="p50 latency" of={({ p50 }) => time(p50)} results={results} />
-          <Comparison name="p99 latency" of={({ p99 }) => time(p99)} results={results} />
-          <Comparison name="Errors" of={({ errors }) => errors.toLocaleString('en')} results={results} />
-        </dl>
+        <div role="status" aria-label={busy ? 'Running' : 'Result'}>
+          <dl class="facts">
+            <Comparison name="Throughput (ops/s)" of={({ rate }) => Math.round(rate).toLocaleString('en')} results={results} />
+            <Comparison name="p50 latency" of={({ p50 }) => time(p50)} results={results} />
+            <Comparison name="p99 latency" of={({ p99 }) => time(p99)} results={results} />
+            <Comparison name="Errors" of={({ errors }) => errors.toLocaleString('en')} results={results} />
+          </dl>
+        </div>
       )}
     </section>
   );

@@ -1,6 +1,6 @@
 // The list of tables, and the dialog that creates one.
 
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Link, useLocation, useSearchParams } from 'wouter-preact';
 
 import { api, type Schemas, unwrap } from '../api/client';
@@ -70,7 +70,7 @@ let sizeQueue: Promise<unknown> = Promise.resolve();
 /** The cell fetches the size, so only the rendered rows of a long list cause requests. */
 function SizeCell({ row: { id, name, size }, measured }: { row: Row; measured: (id: Table['id'], size: Size) => void }) {
   const isRendered = useRef(true);
-  useEffect(() => () => void (isRendered.current = false), []);
+  useLayoutEffect(() => () => void (isRendered.current = false), []);
   const enqueue = () => {
     const params = { path: { table: name }, query: { partitions: false } };
     const response = sizeQueue.then(() => (isRendered.current && !document.hidden ? get('/api/v1/tables/{table}/kv/stats', params) : undefined));
