@@ -20,7 +20,7 @@ trap 'rm -rf "$work"' EXIT
 
 pack_python() {
     python3 -m venv "$work/python"
-    "$work/python/bin/pip" install --quiet --disable-pip-version-check build==1.3.0
+    "$work/python/bin/pip" install --quiet --disable-pip-version-check build==1.6.1
     # An sdist would contain links instead of their files.
     cp -R --dereference . "$work/sdist"
     # The wheel is built from the sdist, which proves that the sdist is complete.

@@ -3,12 +3,13 @@
 #
 #     scripts/python.sh NAME REQUIREMENTS
 #
-# A second run with the same requirements does nothing. An interrupted installation is repeated.
+# A second run with the same requirements and the same Python does nothing. An interrupted installation
+# is repeated.
 set -euo pipefail
 
 name=$1
 requirements=$2
-python=${XDG_CACHE_HOME:-$HOME/.cache}/trilith/$name-$(sha256sum <"$requirements" | cut -c 1-16)
+python=${XDG_CACHE_HOME:-$HOME/.cache}/trilith/$name-$(python3 --version | cat - "$requirements" | sha256sum | cut -c 1-16)
 if [ ! -e "$python/whole" ]; then
     echo "Installing ${name##*/}, once for this machine." >&2
     rm -rf "$python"

@@ -54,7 +54,7 @@ func (c *Client) CreateTable(ctx context.Context, name string, options TableOpti
 		if err := TTL(options.DefaultTTL).check(); err != nil {
 			return nil, invalidOption(err)
 		}
-		settings.DefaultTtlMs = proto.Uint64(milliseconds(options.DefaultTTL))
+		settings.DefaultTtlMs = new(milliseconds(options.DefaultTTL))
 	}
 	if options.JSONOnly {
 		settings.Values = &wire.ValueSettings{Constraint: wire.ValueSettings_CONSTRAINT_JSON_ONLY}

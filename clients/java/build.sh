@@ -7,12 +7,10 @@
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-for program in javac mvn; do
-    if ! command -v "$program" >/dev/null; then
-        echo "java: skipped, needs a JDK (17 or newer) and Maven"
-        exit 3
-    fi
-done
+if ! command -v mvn >/dev/null || ! javac --release 25 --version >/dev/null 2>&1; then
+    echo "java: skipped, needs a JDK (25 or newer) and Maven"
+    exit 3
+fi
 
 mkdir -p "$1"
 out=$(cd "$1" && pwd)
@@ -24,7 +22,7 @@ fi
 rm -rf "${out:?}"/{built,maven,lib,classes,driver,test,tour,example}
 
 if ! timeout 900 mvn --quiet --batch-mode --file "$here/pom.xml" -Doutput="$out/maven" package \
-    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+    org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies \
     -DincludeScope=runtime -DoutputDirectory="$out/lib" >"$out/maven.log" 2>&1; then
     cat "$out/maven.log" >&2
     exit 1
@@ -37,7 +35,8 @@ javac -d "$out/classes" -cp "$out/lib/*" "$here"/driver/*.java "$here"/examples/
 
 # Writes a script that starts a class. A short time to start matters more than the speed of long runs.
 program() {
-    printf '#!/bin/sh\nexec java -ea -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -cp "%s" %s "$@"\n' \
+    printf '#!/bin/sh\nexec java -ea %s -cp "%s" %s "$@"\n' \
+        "--enable-native-access=ALL-UNNAMED -XX:+UseSerialGC -XX:TieredStopAtLevel=1" \
         "$out/classes:$out/lib/*" "$2" >"$out/$1"
     chmod +x "$out/$1"
 }

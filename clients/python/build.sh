@@ -15,8 +15,8 @@ out=$(cd "$1" && pwd)
 cd "$(dirname "${BASH_SOURCE[0]}")"
 here=$PWD
 
-if ! python3 -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
-    echo "python: skipped, needs Python 3.10 or newer, with venv"
+if ! python3 -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; then
+    echo "python: skipped, needs Python 3.15 or newer, with venv"
     exit 3
 fi
 hash=$({

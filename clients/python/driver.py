@@ -339,7 +339,7 @@ class Driver:
             self.print(number, ok=result)
         except trilith.Error as error:
             self.print(number, **result_json(error))
-        except (TimeoutError, asyncio.TimeoutError):
+        except TimeoutError:
             parts = [call, *call.get("operations", []), *call.get("then", []), *call.get("else", [])]
             is_write = any(each["op"] in WRITES for each in parts)
             self.print(number, error="OutcomeUnknown" if is_write else "Cancelled", message="cancelled")

@@ -9,7 +9,7 @@
 #     OUT/test                            the tests that only this language needs
 set -euo pipefail
 
-oldest_node=20.19
+oldest_node=26
 
 mkdir -p "$1"
 out=$(cd "$1" && pwd)
@@ -49,7 +49,7 @@ echo '{ "type": "module" }' >"$environment/package.json"
 cp driver/driver.ts examples/*.ts test/*.js "$environment"
 (
     cd "$environment"
-    "$build/node_modules/.bin/tsc" --strict --noUncheckedIndexedAccess --target ES2022 --module NodeNext \
+    "$build/node_modules/.bin/tsc" --strict --noUncheckedIndexedAccess --target ES2025 --module NodeNext \
         --typeRoots "$build/node_modules/@types" --types node ./*.ts
 )
 program() {

@@ -154,7 +154,7 @@ check_java() {
     has_licences unzip -Z1 "$name.jar"
     unzip -Z1 "$name-sources.jar" dev/trilith/Trilith.java
     cp "$name.pom" pom.xml
-    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies \
         -DincludeScope=runtime -DoutputDirectory=lib
     use java java -cp "$name.jar:lib/*" "$here/Hello.java"
 }

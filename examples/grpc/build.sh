@@ -44,13 +44,17 @@ build_java() {
     cp -r "$PROTO/trilith/v1" src/main/proto/trilith
     cp "$PROTO/service-config/retry-all.json" src/main/resources
     # [end]
-    mvn --quiet --batch-mode compile org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
-    printf '#!/bin/sh\nexec java -ea -XX:TieredStopAtLevel=1 -cp "%s" Tour\n' "$PWD/target/classes:$PWD/target/dependency/*" >app
+    mvn --quiet --batch-mode compile org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
+    printf '#!/bin/sh\nexec java -ea --enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1 -cp "%s" Tour\n' \
+        "$PWD/target/classes:$PWD/target/dependency/*" >app
     chmod +x app
 }
 
 for language in "$@"; do
-    hash=$(find "$here"/{build.sh,"$language"} "$PROTO"/{trilith/v1,service-config} -type f | LC_ALL=C sort | xargs cat | sha256sum)
+    hash=$({
+        echo "$environment"
+        find "$here"/{build.sh,"$language"} "$PROTO"/{trilith/v1,service-config} -type f | LC_ALL=C sort | xargs cat
+    } | sha256sum)
     [ "$(cat "$out/$language/built" 2>/dev/null)" != "$hash" ] || continue
     rm -rf "${out:?}/$language"
     cp -r "$here/$language" "$out"

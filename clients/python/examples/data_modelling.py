@@ -7,7 +7,7 @@ import base64
 import contextlib
 import time
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import trilith
@@ -180,7 +180,7 @@ table.create_index("user-time", "$.user_time")
 def save_order(order_id: str, user: str, at: datetime) -> None:
     # An index has one path, so one field combines both values. The time has a fixed width and is in UTC,
     # and names of users do not contain the separator.
-    user_time = f"{user}/{at.astimezone(timezone.utc):%Y-%m-%dT%H:%M:%SZ}"
+    user_time = f"{user}/{at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
     table.put_json(f"order/{order_id}", {"user": user, "user_time": user_time})
 
 
@@ -188,7 +188,7 @@ def newest_orders(prefix: str) -> list[bytes]:
     return [item.key for item in table.query("user-time", prefix=prefix, reverse=True, limit=20)]
 
 
-new_year = datetime(2026, 1, 1, tzinfo=timezone.utc)
+new_year = datetime(2026, 1, 1, tzinfo=UTC)
 for order_id, user, days in [("a", "ann", 40), ("b", "anna", 1), ("c", "ann", 0), ("d", "ann", 5)]:
     save_order(order_id, user, new_year + timedelta(days))
 

@@ -34,7 +34,7 @@ def main() -> None:
         for number in range(1, 9):
             try:
                 answer = "allowed" if limiter.allows("ann") else "rejected"
-            except (trilith.Unavailable, trilith.OutcomeUnknown):
+            except trilith.Unavailable, trilith.OutcomeUnknown:
                 answer = "allowed, because the cluster does not respond"
             print(f"request {number}: {answer}")
 

@@ -33,7 +33,7 @@ func main() {
 	request := &pluginpb.CodeGeneratorRequest{ProtoFile: set.File}
 	for _, file := range set.File {
 		file.Service = nil
-		file.Options = &descriptorpb.FileOptions{GoPackage: proto.String(goPackage)}
+		file.Options = &descriptorpb.FileOptions{GoPackage: new(goPackage)}
 		if filepath.Base(file.GetName()) == "admin.proto" {
 			keepOnly(file, "MapRequest", "MapResponse", "CreateTableRequest", "CreateTableResponse",
 				"AlterTableRequest", "AlterTableResponse", "DropTableRequest", "DropTableResponse",

@@ -5,20 +5,18 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 
 from ._connections import Connections
 from ._core import Read, Send, Sleep, Step, Steps
 
-T = TypeVar("T")
-
 
 class Io(Connections):
     """Runs the steps of calls."""
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         """Runs a call."""
         try:
             step = next(steps)

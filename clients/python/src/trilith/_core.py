@@ -12,7 +12,7 @@ import random
 import time
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _wire, errors
 from ._cluster import Cluster
@@ -92,9 +92,8 @@ class Sleep:
     seconds: float
 
 
-T = TypeVar("T")
 Step = Send | Read | Sleep
-Steps = Generator[Step, Any, T]
+type Steps[T] = Generator[Step, Any, T]
 
 
 def method(name: str, service: str = "KV", is_stream: bool = False) -> Method:
@@ -125,7 +124,7 @@ class Core:
         self.sequences = Sequences()
         self.throttle = Throttle()
 
-    def call(self, table: str, operation: Operation[T], deadline: float) -> Steps[T]:
+    def call[T](self, table: str, operation: Operation[T], deadline: float) -> Steps[T]:
         """Runs an operation."""
         request = operation._request()
         request.table = table

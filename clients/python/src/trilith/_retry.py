@@ -86,18 +86,18 @@ class Failure:
     detail: Any = None
 
     @classmethod
-    def rejected(cls, code: int, message: str, detail: Any = None) -> "Failure":
+    def rejected(cls, code: int, message: str, detail: Any = None) -> Failure:
         """An error from a node."""
         return cls("rejected", message, code, detail)
 
     @classmethod
-    def from_wire(cls, failure: Any) -> "Failure":
+    def from_wire(cls, failure: Any) -> Failure:
         """The failure of an operation in a batch."""
         detail = failure.detail if failure.HasField("detail") else None
         return cls.rejected(failure.code, failure.message, detail)
 
     @classmethod
-    def from_status(cls, code: int, message: str, details: bytes) -> "Failure":
+    def from_status(cls, code: int, message: str, details: bytes) -> Failure:
         """An error from a node. `details` is the value of `grpc-status-details-bin`."""
         for any_detail in _Status.FromString(details).details:
             if any_detail.type_url == _DETAIL_TYPE:

@@ -117,7 +117,7 @@ def scan(
     filter: str = "",
     paths: Sequence[str] = (),
     **options: Any,
-) -> "Pages":
+) -> Pages:
     """The pages of a scan."""
     keys = {"prefix": to_bytes(prefix), "start": to_bytes(start), "end": to_bytes(end)}
     request = _ScanRequest(table=table, filter=filter, paths=to_texts(paths), **keys)
@@ -137,7 +137,7 @@ def query(
     end: str | None = None,
     missing: bool = False,
     **options: Any,
-) -> "Pages":
+) -> Pages:
     """The pages of a query."""
     which: dict[str, Any] = {
         "equals": equals,

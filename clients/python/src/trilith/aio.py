@@ -4,7 +4,7 @@ import asyncio
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Self, Unpack
 
 import grpc
 import grpc.aio
@@ -39,11 +39,6 @@ from .operations import (
     to_seconds,
 )
 
-if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
-
-T = TypeVar("T")
-
 
 class _Io(Connections):
     """Runs the steps of calls."""
@@ -58,7 +53,7 @@ class _Io(Connections):
             self._loop = loop
         return super().get(node, timeout)
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         """Runs a call."""
         try:
             step = next(steps)
@@ -169,31 +164,31 @@ class Table:
         """Deletes all keys with a prefix, and returns their number."""
         return await self._io.run(_lists.delete_prefix(self._io.core, self.name, prefix, self._deadline))
 
-    def scan(self, **options: "Unpack[ScanOptions]") -> AsyncIterator[Item]:
+    def scan(self, **options: Unpack[ScanOptions]) -> AsyncIterator[Item]:
         """Reads items of the whole table in key order."""
         return self._items(_streams.scan(self._io.core, self.name, self._deadline, **options))
 
-    async def scan_page(self, **options: "Unpack[ScanOptions]") -> Page:
+    async def scan_page(self, **options: Unpack[ScanOptions]) -> Page:
         """Reads one page of a scan, with at most `limit` items. Its `cursor` continues the scan."""
         return await self._io.run(_streams.scan(self._io.core, self.name, self._deadline, **options).first())
 
-    def query(self, index: str, **options: "Unpack[QueryOptions]") -> AsyncIterator[Item]:
+    def query(self, index: str, **options: Unpack[QueryOptions]) -> AsyncIterator[Item]:
         """Reads the items that an index selects, in index order."""
         return self._items(self._query(index, **options))
 
-    async def query_page(self, index: str, **options: "Unpack[QueryOptions]") -> Page:
+    async def query_page(self, index: str, **options: Unpack[QueryOptions]) -> Page:
         """Reads one page of a query, with at most `limit` items. Its `cursor` continues the query."""
         return await self._io.run(self._query(index, **options).first())
 
-    async def count(self, index: str, *, stale: bool = False, **condition: "Unpack[QueryCondition]") -> int:
+    async def count(self, index: str, *, stale: bool = False, **condition: Unpack[QueryCondition]) -> int:
         """Counts the items that an index selects."""
         return await self._io.run(self._query(index, stale=stale, **condition).count())
 
-    def watch(self, **options: "Unpack[WatchOptions]") -> "Watch":
+    def watch(self, **options: Unpack[WatchOptions]) -> Watch:
         """Watches changes as they happen."""
         return Watch(self._io, Changes(self._io.core, self.name, self._deadline, **options))
 
-    async def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE) -> "Lock":
+    async def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE) -> Lock:
         """Waits for a lock, also during an outage: `async with await table.lock(name) as lock`."""
         lock = await self.try_lock(name, ttl=ttl, value=value, wait=math.inf)
         assert lock is not None, "the wait has no end"
@@ -201,14 +196,14 @@ class Table:
 
     async def try_lock(
         self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE, wait: Duration = 0
-    ) -> "Lock | None":
+    ) -> Lock | None:
         """Acquires a lock, or returns None if another client still holds it after the time to `wait`."""
         state = await self._io.run(
             _locks.acquire(self._io.core, self.name, self._deadline, name, ttl, value, wait)
         )
         return None if state is None else Lock(self._io, state)
 
-    def election(self, name: Data) -> "Election":
+    def election(self, name: Data) -> Election:
         """The election whose leader holds the lock `name`."""
         return Election(self, to_bytes(name))
 
@@ -227,7 +222,7 @@ class Table:
     def _query(self, index: str, **options: Any) -> Pages:
         return _streams.query(self._io.core, self.name, self._deadline, index, **options)
 
-    async def _call(self, operation: Operation[T]) -> T:
+    async def _call[T](self, operation: Operation[T]) -> T:
         return await self._io.run(self._io.core.call(self.name, operation, self._deadline))
 
     async def _items(self, pages: Pages) -> AsyncIterator[Item]:
@@ -258,14 +253,14 @@ class Watch:
         """Stops the watch, also while another task waits for a change."""
         self._changes.close()
 
-    async def __aenter__(self) -> "Self":
+    async def __aenter__(self) -> Self:
         await self._io.run(self._changes.start())
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    def __aiter__(self) -> "Self":
+    def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Change:
@@ -296,7 +291,7 @@ class Lock(BaseLock):
         self._lose()
         return await self._io.run(self._state.release())
 
-    async def __aenter__(self) -> "Self":
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -337,7 +332,7 @@ class Election:
         table = self._table
         return await table._io.run(_locks.leader(table._io.core, table.name, table._deadline, self._key))
 
-    async def observe(self) -> AsyncGenerator[Leader | None, None]:
+    async def observe(self) -> AsyncGenerator[Leader | None]:
         """The current leader or None, and then each change."""
         table = self._table
         observer = Observer(table._io.core, table.name, table._deadline, self._key)
@@ -357,7 +352,7 @@ class Client(Table):
     The options are those of `trilith.Client`. gRPC does not support a fork after the first call.
     """
 
-    def __init__(self, *endpoints: str, **options: "Unpack[Options]") -> None:
+    def __init__(self, *endpoints: str, **options: Unpack[Options]) -> None:
         settings = Settings(endpoints, options)
         super().__init__(_Io(settings, grpc.aio), "", settings.deadline)
 
@@ -396,7 +391,7 @@ class Client(Table):
         for channel in self._io.take_all():
             await channel.close()
 
-    async def __aenter__(self) -> "Self":
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -4,7 +4,7 @@ import math
 import threading
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Self, Unpack
 
 import grpc
 
@@ -36,11 +36,6 @@ from .operations import (
     to_bytes,
     to_seconds,
 )
-
-if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
-
-T = TypeVar("T")
 
 
 class Table:
@@ -157,33 +152,33 @@ class Table:
         """
         return self._io.run(_lists.delete_prefix(self._io.core, self.name, prefix, self._deadline))
 
-    def scan(self, **options: "Unpack[ScanOptions]") -> Iterator[Item]:
+    def scan(self, **options: Unpack[ScanOptions]) -> Iterator[Item]:
         """Reads items of the whole table in key order.
 
         `trilith.ScanOptions` has the options. The deadline applies to each page.
         """
         return self._items(_streams.scan(self._io.core, self.name, self._deadline, **options))
 
-    def scan_page(self, **options: "Unpack[ScanOptions]") -> Page:
+    def scan_page(self, **options: Unpack[ScanOptions]) -> Page:
         """Reads one page of a scan, with at most `limit` items. Its `cursor` continues the scan."""
         return self._io.run(_streams.scan(self._io.core, self.name, self._deadline, **options).first())
 
-    def query(self, index: str, **options: "Unpack[QueryOptions]") -> Iterator[Item]:
+    def query(self, index: str, **options: Unpack[QueryOptions]) -> Iterator[Item]:
         """Reads the items that an index selects, in index order.
 
         `trilith.QueryOptions` has the options. The deadline applies to each page.
         """
         return self._items(self._query(index, **options))
 
-    def query_page(self, index: str, **options: "Unpack[QueryOptions]") -> Page:
+    def query_page(self, index: str, **options: Unpack[QueryOptions]) -> Page:
         """Reads one page of a query, with at most `limit` items. Its `cursor` continues the query."""
         return self._io.run(self._query(index, **options).first())
 
-    def count(self, index: str, *, stale: bool = False, **condition: "Unpack[QueryCondition]") -> int:
+    def count(self, index: str, *, stale: bool = False, **condition: Unpack[QueryCondition]) -> int:
         """Counts the items that an index selects."""
         return self._io.run(self._query(index, stale=stale, **condition).count())
 
-    def watch(self, **options: "Unpack[WatchOptions]") -> "Watch":
+    def watch(self, **options: Unpack[WatchOptions]) -> Watch:
         """Watches changes as they happen.
 
             with table.watch(prefix="user/") as changes:
@@ -193,7 +188,7 @@ class Table:
         """
         return Watch(self._io, Changes(self._io.core, self.name, self._deadline, **options))
 
-    def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE) -> "Lock":
+    def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE) -> Lock:
         """Waits for a lock, also during an outage.
 
             with table.lock("{report}/lock") as lock:
@@ -208,7 +203,7 @@ class Table:
 
     def try_lock(
         self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = DEFAULT_VALUE, wait: Duration = 0
-    ) -> "Lock | None":
+    ) -> Lock | None:
         """Acquires a lock, or returns None if another client still holds it after the time to `wait`.
 
         A request that is in flight at the end of that time is finished. Its error is raised.
@@ -216,7 +211,7 @@ class Table:
         state = self._io.run(_locks.acquire(self._io.core, self.name, self._deadline, name, ttl, value, wait))
         return None if state is None else Lock(self._io, state)
 
-    def election(self, name: Data) -> "Election":
+    def election(self, name: Data) -> Election:
         """The election whose leader holds the lock `name`."""
         return Election(self, to_bytes(name))
 
@@ -235,7 +230,7 @@ class Table:
     def _query(self, index: str, **options: Any) -> Pages:
         return _streams.query(self._io.core, self.name, self._deadline, index, **options)
 
-    def _call(self, operation: Operation[T]) -> T:
+    def _call[T](self, operation: Operation[T]) -> T:
         return self._io.run(self._io.core.call(self.name, operation, self._deadline))
 
     def _items(self, pages: Pages) -> Iterator[Item]:
@@ -265,14 +260,14 @@ class Watch:
         """Stops the watch, also while another thread waits for a change."""
         self._changes.close()
 
-    def __enter__(self) -> "Self":
+    def __enter__(self) -> Self:
         self._io.run(self._changes.start())
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def __iter__(self) -> "Self":
+    def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Change:
@@ -302,7 +297,7 @@ class Lock(BaseLock):
         self._lose()
         return self._io.run(self._state.release())
 
-    def __enter__(self) -> "Self":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -346,7 +341,7 @@ class Election:
         table = self._table
         return table._io.run(_locks.leader(table._io.core, table.name, table._deadline, self._key))
 
-    def observe(self) -> Generator[Leader | None, None, None]:
+    def observe(self) -> Generator[Leader | None]:
         """The current leader or None, and then each change."""
         table = self._table
         observer = Observer(table._io.core, table.name, table._deadline, self._key)
@@ -370,7 +365,7 @@ class Client(Table):
     only threads are those that renew locks.
     """
 
-    def __init__(self, *endpoints: str, **options: "Unpack[Options]") -> None:
+    def __init__(self, *endpoints: str, **options: Unpack[Options]) -> None:
         settings = Settings(endpoints, options)
         super().__init__(Io(settings, grpc), "", settings.deadline)
 
@@ -414,7 +409,7 @@ class Client(Table):
         for channel in self._io.take_all():
             channel.close()
 
-    def __enter__(self) -> "Self":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

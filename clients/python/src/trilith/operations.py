@@ -6,11 +6,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, ClassVar, Generic, Literal, TypeVar
+from typing import Any, ClassVar, Literal
 
 from . import _wire, errors
-
-Result_co = TypeVar("Result_co", covariant=True)
 
 # A key or a value. Text is encoded as UTF-8.
 Data = str | bytes
@@ -56,7 +54,7 @@ class Item:
         return json.loads(self.value)
 
     @classmethod
-    def _from(cls, item: Any) -> "Item":
+    def _from(cls, item: Any) -> Item:
         content: Content = _CONTENTS[item.content] if item.content < len(_CONTENTS) else "bytes"
         ttl = item.ttl_ms / 1000 if item.HasField("ttl_ms") else None
         return cls(item.key, item.value, item.version, content, ttl, item.size)
@@ -98,7 +96,7 @@ class Added:
         return self.applied
 
 
-class Operation(ABC, Generic[Result_co]):
+class Operation[T](ABC):
     """An operation on one key."""
 
     _is_write: ClassVar[bool] = True
@@ -114,10 +112,10 @@ class Operation(ABC, Generic[Result_co]):
         """The protocol message, without the table."""
 
     @abstractmethod
-    def _result(self, response: Any) -> Result_co:
+    def _result(self, response: Any) -> T:
         """The result in a response."""
 
-    def _not_applied(self, version: int) -> Result_co:
+    def _not_applied(self, version: int) -> T:
         """The result if the condition does not hold. `version` is that of the key."""
         raise errors.Internal("the node has reported a failed condition for a read")
 
