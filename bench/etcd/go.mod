@@ -1,7 +1,8 @@
 module trilith.dev/bench/etcd
 
-go 1.26.0
+go 1.27.0
 
+// The version is that of docs/internals/benchmarks/results.md. Update it with the next measurement.
 tool go.etcd.io/etcd/server/v3
 
 require (

@@ -1,6 +1,6 @@
 module rounds
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/centrifugal/centrifuge v0.40.1

@@ -15,8 +15,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import redis.clients.jedis.AbstractTransaction;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
-import redis.clients.jedis.JedisCluster;
-import redis.clients.jedis.JedisPooled;
+import redis.clients.jedis.RedisClient;
+import redis.clients.jedis.RedisClusterClient;
 import redis.clients.jedis.Response;
 import redis.clients.jedis.UnifiedJedis;
 import redis.clients.jedis.exceptions.JedisDataException;
@@ -47,7 +47,7 @@ public final class Rounds {
     private static UnifiedJedis open(boolean cluster, List<String> addresses) {
         Set<HostAndPort> nodes = new HashSet<>();
         addresses.forEach(address -> nodes.add(HostAndPort.from(address)));
-        return cluster ? new JedisCluster(nodes) : new JedisPooled(HostAndPort.from(addresses.get(0)));
+        return cluster ? RedisClusterClient.create(nodes) : RedisClient.create(HostAndPort.from(addresses.get(0)));
     }
 
     private static void rounds(UnifiedJedis client, boolean cluster, List<String> addresses) {
@@ -115,7 +115,7 @@ public final class Rounds {
             }
         }
 
-        // This version of Jedis has no transactions for clusters, so they need a single server.
+        // Jedis has no transactions for clusters, so they need a single server.
         if (!cluster) {
             String one = "{" + name + "}-a";
             String other = "{" + name + "}-b";

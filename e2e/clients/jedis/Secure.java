@@ -1,14 +1,14 @@
 // Prints the value of the key `k`, with TLS and a user: Secure PORT CA USER SECRET
 
+import java.io.File;
 import java.io.FileInputStream;
+import java.io.FileOutputStream;
 import java.security.KeyStore;
 import java.security.cert.CertificateFactory;
-import javax.net.ssl.SSLContext;
-import javax.net.ssl.SSLParameters;
-import javax.net.ssl.TrustManagerFactory;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
+import redis.clients.jedis.SslOptions;
 
 public final class Secure {
     public static void main(String[] arguments) throws Exception {
@@ -17,18 +17,15 @@ public final class Secure {
         try (var file = new FileInputStream(arguments[1])) {
             authorities.setCertificateEntry("ca", CertificateFactory.getInstance("X.509").generateCertificate(file));
         }
-        TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
-        trust.init(authorities);
-        SSLContext context = SSLContext.getInstance("TLS");
-        context.init(null, trust.getTrustManagers(), null);
-        // Without this, Jedis does not check the name in the certificate.
-        SSLParameters parameters = new SSLParameters();
-        parameters.setEndpointIdentificationAlgorithm("HTTPS");
+        var store = File.createTempFile("authorities", ".p12");
+        store.deleteOnExit();
+        char[] password = "public".toCharArray();
+        try (var file = new FileOutputStream(store)) {
+            authorities.store(file, password);
+        }
 
         var config = DefaultJedisClientConfig.builder()
-                .ssl(true)
-                .sslSocketFactory(context.getSocketFactory())
-                .sslParameters(parameters)
+                .sslOptions(SslOptions.builder().truststore(store, password).build())
                 .user(arguments[2])
                 .password(arguments[3])
                 .timeoutMillis(30_000)

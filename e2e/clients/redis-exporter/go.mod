@@ -1,17 +1,18 @@
 module exporter
 
-go 1.26.0
+go 1.27.0
 
+// Later versions need a commit of github.com/mna/redisc that could not be downloaded.
 tool github.com/oliver006/redis_exporter
 
 require (
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/gomodule/redigo v1.9.3 // indirect
-	github.com/klauspost/compress v1.20.1 // indirect
+	github.com/klauspost/compress v1.20.2 // indirect
 	github.com/mna/redisc v1.4.0 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
-	github.com/oliver006/redis_exporter v1.99.0 // indirect
+	github.com/oliver006/redis_exporter v1.100.0 // indirect
 	github.com/prometheus/client_golang v1.25.0 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.72.0 // indirect
