@@ -8,9 +8,9 @@
 
 # Both images must have the same Debian release, because programs need the libraries that they were
 # linked with.
-ARG RUST=rust:1.95-bookworm
+ARG RUST=rust:1.100-bookworm
 ARG BASE=debian:bookworm-slim
-ARG NODE=node:22-bookworm-slim
+ARG NODE=node:26-bookworm-slim
 # An image that has the programs in /out, and CA certificates. With it, nothing is compiled.
 ARG PREBUILT=
 

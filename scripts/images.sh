@@ -111,15 +111,15 @@ example() {
 # Files from conda-forge and pip replace FROM and RUN of the Dockerfile in a folder.
 replace_base_image() {
     local folder=$1 python from to=$1/root/usr/local
-    python=$(scripts/prebuilt.sh python3.13)
+    python=$(scripts/prebuilt.sh python3.15)
     from=${python%/bin/*}
     base_files "$folder/root"
     mkdir -p "$to"/{bin,lib}
     strip -o "$to/bin/python" "$python"
-    cp -a "$from"/lib/{python3.13,lib{bz2,crypto,expat,ffi,lzma,mpdec,ssl,uuid,z}.so*} "$to/lib"
-    rm -rf "$to"/lib/python3.13/{config-*,ensurepip,idlelib,site-packages}
+    cp -a "$from"/lib/{python3.15,lib{bz2,crypto,expat,ffi,lzma,mpdec,ssl,uuid,z,zstd}.so*} "$to/lib"
+    rm -rf "$to"/lib/python3.15/{config-*,ensurepip,idlelib,site-packages}
     "$python" -m pip install --quiet --disable-pip-version-check --root-user-action ignore \
-        --target "$to/lib/python3.13/site-packages" --requirement "$folder/requirements.txt" >&2
+        --target "$to/lib/python3.15/site-packages" --requirement "$folder/requirements.txt" >&2
     sed -i -e 's|^FROM .*|FROM scratch\nCOPY root /\nENV PATH=/usr/local/bin|' -e '/^RUN /d' "$folder/Dockerfile"
 }
 

@@ -16,7 +16,7 @@ case $1 in
     actionlint) packages=(actionlint=1.7.12) ;;
     shellcheck) packages=(shellcheck=0.11.0) ;;
     mdbook) packages=(mdbook=0.5.2) ;;
-    python3.13) packages=(python=3.13 pip) ;;
+    python3.15) packages=(python=3.15 pip) ;;
     valkey-server) packages=(valkey-server=9.1.0) ;;
     kvrocks) packages=(kvrocks=2.14.0) ;;
     docker-compose | docker-buildx | nginx) packages=(docker-compose=5.5.1 docker-buildx=0.34.1 nginx=1.30.0) ;;

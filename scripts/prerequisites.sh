@@ -37,8 +37,8 @@ missing=() problems=()
 check() {
     case $1 in
         build)
-            has cargo && has_version 1.95 rustc --version ||
-                problems+=("Rust 1.95 or newer is missing: install it from https://rustup.rs, and open a new terminal.")
+            has cargo && has_version 1.100 rustc --version ||
+                problems+=("Rust 1.100 or newer is missing: install it from https://rustup.rs, and open a new terminal.")
             has cc c++ || missing+=(g++)
             has clang clang++ || missing+=(clang)
             # The bindings search these folders.
@@ -47,8 +47,6 @@ check() {
             ;;
         root) [ "$(id -u)" -eq 0 ] || problems+=("These tests need root, for mounts and network namespaces.") ;;
         cluster) [ -n "${KUBECONFIG:-}" ] || { has kind && docker info >/dev/null 2>&1; } || check root ;;
-        # From this version on, Go downloads the release that a module needs.
-        go-1.21) has_version 1.21 go version || check go ;;
         go)
             local version
             version=$(sed -n 's/^go //p' clients/go/go.mod)
@@ -72,13 +70,13 @@ check() {
             has micromamba || problems+=("micromamba is missing: install it from https://mamba.readthedocs.io, or start Docker.")
             ;;
         java)
-            has javac || missing+=(default-jdk-headless)
-            ! has javac || has_version 17 javac --version || problems+=("The JDK is older than 17.")
-            has mvn || missing+=(maven)
+            has_version 25 javac --version || problems+=("JDK 25 or newer is missing: install it from https://adoptium.net.")
+            has_version 3.10 mvn --batch-mode --version ||
+                problems+=("Maven 3.10 or newer is missing: install it from https://maven.apache.org.")
             ;;
         python)
-            python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-            ! has python3 || has_version 3.10 python3 --version || problems+=("Python is older than 3.10.")
+            has_version 3.15 python3 --version && python3 -c 'import ensurepip, venv' 2>/dev/null ||
+                problems+=("Python 3.15 or newer, with venv, is missing: install it from https://www.python.org.")
             ;;
         chromium)
             if ! grep -qsx ID=ubuntu /etc/os-release; then

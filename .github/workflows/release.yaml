@@ -153,10 +153,9 @@ jobs:
       - uses: actions/download-artifact@v8
         with:
           name: dist
-      # The npm of older versions has no trusted publishing.
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
           package-manager-cache: false
       - run: npm publish --ignore-scripts ./trilith-npm-*.tgz
 
@@ -176,7 +175,7 @@ jobs:
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - env:
           GITHUB_TOKEN: ${{ github.token }}
           NAME: trilith-client-${{ needs.build.outputs.version }}

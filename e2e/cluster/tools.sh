@@ -33,12 +33,12 @@ build_tool() {
             compiler_flags=$unoptimised
             ;;
         actionlint)
-            "$scripts/prerequisites.sh" go-1.21
+            "$scripts/prerequisites.sh" go
             [ -x "$bin/actionlint" ] || GOBIN=$bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
             return
             ;;
         buf)
-            "$scripts/prerequisites.sh" go-1.21
+            "$scripts/prerequisites.sh" go
             [ -x "$bin/buf" ] || GOBIN=$bin go install github.com/bufbuild/buf/cmd/buf@v1.66.0
             return
             ;;
@@ -47,7 +47,7 @@ build_tool() {
             return
             ;;
         helm4)
-            "$scripts/prerequisites.sh" go-1.21
+            "$scripts/prerequisites.sh" go
             [ -x "$bin/v4/helm" ] || GOBIN=$bin/v4 go install helm.sh/helm/v4/cmd/helm@v4.2.0
             ln -sf v4/helm "$bin/helm4"
             return
@@ -63,7 +63,7 @@ build_tool() {
     [ "$package" != . ] || sources+=("$module"/*.go)
     stamp=$bin/.$name.$(cat "${sources[@]}" | sha256sum | cut -c1-16)
     [ -f "$stamp" ] && [ -x "$bin/$name" ] && return
-    "$scripts/prerequisites.sh" go-1.21
+    "$scripts/prerequisites.sh" go
     say "building $name, once for this machine"
     # Build to a temporary name, so that an interrupted build leaves no incomplete program.
     (cd "$module" && CGO_ENABLED=0 go build -trimpath -gcflags "$compiler_flags" -ldflags "$flags" \

@@ -1,5 +1,5 @@
 # The examples in Python and Go, as build.sh has built them: `scripts/images.sh trilith-grpc`.
-FROM python:3.13-slim
+FROM python:3.15-slim
 COPY requirements.txt .
 RUN pip install --no-cache-dir --requirement requirements.txt
 COPY python /app/python

@@ -41,14 +41,29 @@ runs:
         echo CARGO_INCREMENTAL=0 >>"$GITHUB_ENV"
     - uses: actions/setup-node@v5
       with:
-        node-version: 22
+        node-version: 26
         package-manager-cache: false
     # With the newest patch release, because govulncheck also checks the standard library.
     - uses: actions/setup-go@v6
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         check-latest: true
         cache: false
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: 25
+    - name: Install Maven
+      shell: bash
+      env:
+        VERSION: 3.10.3
+      run: |
+        mvn --batch-mode --quiet dependency:unpack -DoutputDirectory="$RUNNER_TEMP" \
+          -DmarkersDirectory="$RUNNER_TEMP" -Dartifact="org.apache.maven:apache-maven:$VERSION:tar.gz:bin"
+        echo "$RUNNER_TEMP/apache-maven-$VERSION/bin" >>"$GITHUB_PATH"
     - name: Install kind
       shell: bash
       run: go install sigs.k8s.io/kind@v0.31.0

@@ -1,7 +1,7 @@
 # Installs the packages, programs and images that the native cluster needs.
 
 prepare() {
-    "$scripts/prerequisites.sh" go-1.21 containerd runc cni iptables conntrack ip openssl buildah socat ethtool
+    "$scripts/prerequisites.sh" go containerd runc cni iptables conntrack ip openssl buildah socat ethtool
     local name
     for name in kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy kubectl etcd helm coredns provisioner; do
         build_tool "$name"

@@ -25,7 +25,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.apply(&WORKER.replace("local.test/trilith-celery:dev", &image)).await?;
     stage.kubectl("rollout status deployment/celery").await?;
     let version = python(stage, "--version").await?;
-    ensure!(version.starts_with("Python 3.13."), "the image has {version}");
+    ensure!(version.starts_with("Python 3.15."), "the image has {version}");
     run_job(stage).await?;
     stage.log("a job is done");
 
