@@ -150,7 +150,7 @@ fn details(series: &Series) -> Vec<String> {
         Spread::of(series.costs().map(|cost| cost.cpu_us)),
         Spread::of(series.costs().map(|cost| cost.memory_mib)),
     ];
-    spreads.map(|spread| spread.map(|spread| number(spread.median)).unwrap_or_default()).to_vec()
+    spreads.map(|spread| spread.map_or_default(|spread| number(spread.median))).to_vec()
 }
 
 #[cfg(test)]

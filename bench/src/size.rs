@@ -147,7 +147,7 @@ async fn measure(step: Step, subject: &mut Subject) -> anyhow::Result<Vec<String
         Some(used_bytes as f64 / MIB),
         Some(after.resident_bytes as f64 / MIB),
     ];
-    Ok(figures.map(|figure| figure.map(number).unwrap_or_default()).into())
+    Ok(figures.map(|figure| figure.map_or_default(number)).into())
 }
 
 impl Options {

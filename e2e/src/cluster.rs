@@ -464,7 +464,7 @@ impl Cluster {
     }
 
     fn tail(&self, node: usize) -> String {
-        self.node(node).map(|node| log_tail(&node.name, &node.log)).unwrap_or_default()
+        self.node(node).map_or_default(|node| log_tail(&node.name, &node.log))
     }
 
     fn node(&self, node: usize) -> anyhow::Result<&Node> {

@@ -126,7 +126,7 @@ impl Drop for Process {
 
 /// The last lines of a log, with a title.
 pub fn log_tail(name: &str, log: &Path) -> String {
-    let text = fs::read(log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
+    let text = fs::read(log).map_or_default(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let lines: Vec<&str> = text.lines().collect();
     let tail = lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default();
     format!("---- end of the log of {name} ----\n{}", tail.join("\n"))

@@ -341,7 +341,7 @@ mod tests {
 
         /// The violation that the check reports for this last state; empty if there is none.
         fn violation(&self, last: LedgerState) -> String {
-            self.history.check(&last).err().map(|error| format!("{error:#}")).unwrap_or_default()
+            self.history.check(&last).err().map_or_default(|error| format!("{error:#}"))
         }
     }
 

@@ -229,7 +229,7 @@ impl From<&Partition> for v1::PartitionEntry {
 
 /// The map entry of a partition with its leader.
 pub fn partition_entry(partition: &Partition, leader: Option<NodeId>) -> v1::PartitionEntry {
-    let leader = leader.map(node_bytes).unwrap_or_default();
+    let leader = leader.map_or_default(node_bytes);
     v1::PartitionEntry { leader, ..partition.into() }
 }
 

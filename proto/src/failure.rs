@@ -371,7 +371,7 @@ pub fn not_leader(partition: PartitionId, leader: Option<NodeId>, leader_address
     let message = format!("this node is not the leader of partition {partition}");
     let detail = NotLeader {
         partition: partition.0,
-        leader_node: leader.map(|node| node.to_bytes().to_vec().into()).unwrap_or_default(),
+        leader_node: leader.map_or_default(|node| node.to_bytes().to_vec().into()),
         leader_address,
     };
     Failure::new(Reason::NotLeader, message).with_detail(Detail::NotLeader(detail))

@@ -70,6 +70,6 @@ impl ChannelMessage {
     pub fn from_event(event: Event) -> Option<Self> {
         let is_message = event.kind() == Kind::Unspecified;
         let is_shard = event.redis_events.is_some();
-        Some(Self { channel: event.key, payload: event.item?.value, is_shard }).filter(|_| is_message)
+        is_message.then_some(Self { channel: event.key, payload: event.item?.value, is_shard })
     }
 }

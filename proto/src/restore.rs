@@ -29,7 +29,7 @@ impl TableEntry {
 
 /// Which time a table has reached, how many items it has, and what was left out.
 pub fn table_summary(table: &TableRestore) -> String {
-    let backup = table.source.as_ref().map(|source| source.backup.as_str()).unwrap_or_default();
+    let backup = table.source.as_ref().map_or_default(|source| source.backup.as_str());
     let changes = if table.last_increment > 0 { " and the changes since" } else { "" };
     let separator = if table.left_out.is_empty() { "" } else { "; " };
     let items = items_text(table.items);

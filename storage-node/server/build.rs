@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+// Cargo.toml names these only to enable their features.
+use {memchr as _, syn as _};
+
 fn main() {
     println!("cargo::rustc-check-cfg=cfg(with_console)");
     // Watch one marker file, not the console's own files: only the binary embeds those, and a

@@ -155,7 +155,7 @@ impl CommandLine {
             None => Settings::default(),
         };
         let own = self.settings.or(file);
-        let cached = own.data.as_deref().map(CachedSettings::read).unwrap_or_default();
+        let cached = own.data.as_deref().map_or_default(CachedSettings::read);
         let configured = LoadedConfig { create: self.create, ..LoadedConfig::new(own, cached, machine)? };
         if self.create && !configured.config.join.is_empty() {
             let reason = "the node cannot create a cluster and join another one: remove --create or join";

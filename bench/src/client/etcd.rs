@@ -36,7 +36,7 @@ impl Client {
 
     /// Without an end, this reads one key.
     async fn range(&mut self, start: Key, end: Option<Key>) -> anyhow::Result<()> {
-        let range_end = end.map(Key::text).unwrap_or_default().into();
+        let range_end = end.map_or_default(Key::text).into();
         let request = RangeRequest { key: start.text().into(), range_end, ..RangeRequest::default() };
         let response = self.0.range(request).await?.into_inner();
         check_items(response.kvs.len(), end.map_or(1, |end| end.0 - start.0))

@@ -529,7 +529,7 @@ fn backup_columns(backups: &[BackupSummary]) -> Columns {
             show_count(backup.items),
             show_bytes(backup.bytes),
             show_until(backup.restorable_until_ms),
-            backup.last_test.as_ref().map(test_text).unwrap_or_default(),
+            backup.last_test.as_ref().map_or_default(test_text),
             backup.damage.clone(),
         ]);
     }

@@ -89,7 +89,7 @@ impl Export {
         if format == FileFormat::Rdb && self.resume {
             return Err(UsageError("an export as RDB cannot be resumed: repeat it".to_owned()).into());
         }
-        let prefix = self.prefix.map(bytes).unwrap_or_default();
+        let prefix = self.prefix.map_or_default(bytes);
         // This comes before the files of an earlier export are removed.
         let tables = tables(format, &prefix, global).await?;
         let from_beginning = ExportPosition {

@@ -61,7 +61,7 @@ impl Restore {
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = connect(global).await?;
         let name = self.new_name.unwrap_or_else(|| self.table_name.clone());
-        let start = self.prefix.map(bytes).unwrap_or_default();
+        let start = self.prefix.map_or_default(bytes);
         let request = RestoreTableRequest {
             name: name.clone(),
             source: Some(Source { id: self.backup, store: self.store, cluster: self.cluster }.into()),

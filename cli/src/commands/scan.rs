@@ -101,9 +101,9 @@ impl Scan {
     fn options(self) -> Result<ScanOptions, UsageError> {
         let cursor = decode_cursor(self.cursor.as_deref(), "scan")?;
         Ok(ScanOptions {
-            start: self.start.map(bytes).unwrap_or_default(),
-            end: self.end.map(bytes).unwrap_or_default(),
-            prefix: self.prefix.or(self.prefix_flag).map(bytes).unwrap_or_default(),
+            start: self.start.map_or_default(bytes),
+            end: self.end.map_or_default(bytes),
+            prefix: self.prefix.or(self.prefix_flag).map_or_default(bytes),
             limit: self.limit,
             reverse: self.reverse,
             keys_only: self.keys_only,

@@ -189,7 +189,7 @@ fn commands_of_other_databases_get_a_tip() {
 #[test]
 fn every_command_has_examples_that_can_be_pasted() {
     fn check(command: &clap::Command) {
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let help = command.get_after_help().map_or_default(ToString::to_string);
         let examples = help.lines().filter(|line| line.starts_with("  trilith "));
         for example in examples.clone() {
             // Pipes and redirections are not part of the command.

@@ -94,7 +94,7 @@ impl Watch {
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let values = !self.keys_only;
         let limit = self.limit;
-        let prefix = self.prefix.clone().map(bytes).unwrap_or_default();
+        let prefix = self.prefix.clone().map_or_default(bytes);
         let mut watch = global.open_table().await?.watch(self.options()?);
         let mut token = Bytes::new();
         let mut left = limit.unwrap_or(u64::MAX);
@@ -135,9 +135,7 @@ impl Watch {
             (Some(key), ..) => Keys::Key(bytes(key)),
             (_, Some(prefix), ..) => Keys::Prefix(bytes(prefix)),
             (_, _, None, None) => Keys::All,
-            (_, _, start, end) => {
-                Keys::Range(start.map(bytes).unwrap_or_default(), end.map(bytes).unwrap_or_default())
-            }
+            (_, _, start, end) => Keys::Range(start.map_or_default(bytes), end.map_or_default(bytes)),
         };
         let interest = Interest { id: 0, keys, values: !self.keys_only, before: self.before };
         Ok(WatchOptions {

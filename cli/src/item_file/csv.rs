@@ -276,7 +276,7 @@ impl ItemWriter for CsvWriter {
     fn write(&mut self, item: &FileItem, out: &mut Vec<u8>) {
         let (key, key_encoding) = Encoding::encode(&item.key);
         let (value, value_encoding) = Encoding::encode(&item.value);
-        let ttl = item.ttl_ms.map(|ttl| format!("{ttl}ms")).unwrap_or_default();
+        let ttl = item.ttl_ms.map_or_default(|ttl| format!("{ttl}ms"));
         let content = match item.content {
             ContentKind::Bytes => "",
             content => content.name(),

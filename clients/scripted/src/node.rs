@@ -49,7 +49,7 @@ impl Step {
 
     /// Rejects the request because another node, if it is known, is the leader.
     pub fn not_leader(leader: Option<&Node>) -> Self {
-        let leader_address = leader.map(Node::address).unwrap_or_default();
+        let leader_address = leader.map_or_default(Node::address);
         let detail = Detail::NotLeader(NotLeader { leader_address, ..NotLeader::default() });
         Self::Reject(Failure::new(Reason::NotLeader, "scripted").with_detail(detail))
     }

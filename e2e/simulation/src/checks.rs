@@ -76,8 +76,8 @@ impl Checks {
     pub fn check_disks(&mut self, sites: &[Rc<Site>]) -> anyhow::Result<()> {
         for site in sites {
             let member = site.node().and_then(|node| node.member().ok());
-            let groups = member.as_ref().map(|member| member.groups.all()).unwrap_or_default();
-            let damaged = member.map(|member| member.groups.damaged()).unwrap_or_default();
+            let groups = member.as_ref().map_or_default(|member| member.groups.all());
+            let damaged = member.map_or_default(|member| member.groups.damaged());
             for (replica, positions) in site.disk.positions()? {
                 let running = groups.iter().find(|group| group.replica == replica).map(|group| group.group);
                 let stopped =
@@ -256,7 +256,7 @@ pub fn is_healthy(group: &Group) -> bool {
 pub fn replicas(sites: &[Rc<Site>]) -> impl Iterator<Item = (&Site, Arc<Group>)> {
     sites.iter().flat_map(|site| {
         let member = site.node().and_then(|node| node.member().ok());
-        let mut groups = member.map(|member| member.groups.all()).unwrap_or_default();
+        let mut groups = member.map_or_default(|member| member.groups.all());
         groups.sort_by_key(|group| group.group);
         groups.into_iter().map(|group| (&**site, group))
     })

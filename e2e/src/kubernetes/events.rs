@@ -29,7 +29,7 @@ pub async fn all(client: &Client, namespace: &str) -> anyhow::Result<Vec<String>
     let mut events = api.list(&ListParams::default()).await?.items;
     events.sort_by_key(|event| event.metadata.creation_timestamp.clone());
     let describe = |event: &Event| {
-        let when = event.event_time.as_ref().map(|time| time.0.to_string()).unwrap_or_default();
+        let when = event.event_time.as_ref().map_or_default(|time| time.0.to_string());
         format!("{when} {} {}", regarding(event).unwrap_or_default(), line(event))
     };
     Ok(events.iter().map(describe).collect())

@@ -121,7 +121,7 @@ impl Comparison {
 impl ConnectionPair {
     /// Whether the replies match, as far as the command determines them.
     fn replies_match(&mut self, command: &Command, redis: &[u8], ours: &[u8]) -> anyhow::Result<bool> {
-        let name = command.words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+        let name = command.words.first().map_or_default(|name| name.to_ascii_uppercase());
         if redis == b"+QUEUED\r\n" {
             if let Some(queued) = &mut self.queued {
                 queued.push(command.comparison);
@@ -163,7 +163,7 @@ fn parsed(raw: &[u8]) -> anyhow::Result<Reply> {
 
 /// Groups differences: only the type of a reply counts, and the text of an error.
 fn kind(command: &Command, redis: &[u8], ours: &[u8]) -> String {
-    let name = command.words.first().map(|name| format_bytes(&name.to_ascii_uppercase())).unwrap_or_default();
+    let name = command.words.first().map_or_default(|name| format_bytes(&name.to_ascii_uppercase()));
     let reply_kind = |raw: &[u8]| match raw {
         [b'-', text @ ..] => {
             let text = String::from_utf8_lossy(text).to_ascii_uppercase();

@@ -122,7 +122,7 @@ impl Checker {
     pub fn report(&self) -> Report {
         self.collect_errors();
         let counts = self.history.counts();
-        let window = self.open_loop.lock().as_ref().map(OpenLoopLoad::measurements).unwrap_or_default();
+        let window = self.open_loop.lock().as_ref().map_or_default(OpenLoopLoad::measurements);
         let status = self.status.lock();
         Report {
             first_write_at: status.first_write_at,
@@ -241,7 +241,7 @@ impl Checker {
     /// uses a connection until the node closes it.
     async fn write_over_http(self: Arc<Self>, host: String, path: String) {
         let mut open: Option<HttpConnection> = None;
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             let write = async {
                 let connection = match open.take() {
                     Some(connection) => connection,
@@ -269,8 +269,8 @@ impl Checker {
     }
 
     fn collect_errors(&self) {
-        let mut errors = self.closed_loop.lock().as_ref().map(RunningLoad::take_errors).unwrap_or_default();
-        errors.extend(self.open_loop.lock().as_ref().map(OpenLoopLoad::take_errors).unwrap_or_default());
+        let mut errors = self.closed_loop.lock().as_ref().map_or_default(RunningLoad::take_errors);
+        errors.extend(self.open_loop.lock().as_ref().map_or_default(OpenLoopLoad::take_errors));
         self.record_errors(errors);
     }
 

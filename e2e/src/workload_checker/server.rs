@@ -215,7 +215,7 @@ fn move_report(status: &MoveStatus) -> MoveReport {
 }
 
 fn format_id(bytes: &[u8]) -> String {
-    Uuid::from_slice(bytes).map(|id| id.to_string()).unwrap_or_default()
+    Uuid::from_slice(bytes).map_or_default(|id| id.to_string())
 }
 
 fn json(value: &impl Serialize) -> Response {

@@ -219,7 +219,7 @@ async fn dry_run<K: ManagedObject>(
 
 /// The pod that a `StatefulSet` creates. Policies may ask for its owner or its volumes.
 fn pod_of_set(cluster: &ValidCluster, set: &StatefulSet, seat: &Seat) -> Pod {
-    let template = set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default();
+    let template = set.spec.as_ref().map_or_default(|spec| spec.template.clone());
     let name = names::pod(&cluster.name, &seat.pool, seat.ordinal);
     let mut metadata = template.metadata.unwrap_or_default();
     metadata.name = Some(name.clone());

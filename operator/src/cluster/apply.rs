@@ -496,6 +496,6 @@ fn event_note(step: &Step) -> String {
 
 fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
-    let first = letters.next().map(|letter| letter.to_uppercase().to_string()).unwrap_or_default();
+    let first = letters.next().map_or_default(|letter| letter.to_uppercase().to_string());
     first + letters.as_str()
 }

@@ -458,7 +458,7 @@ fn restart_requests(annotations: Option<&BTreeMap<String, String>>) -> RestartRe
 
 /// The names of the nodes whose processes do not run, from the annotations of a pod or template.
 fn fenced(annotations: Option<&BTreeMap<String, String>>) -> BTreeSet<String> {
-    let names = annotations.and_then(|all| all.get(FENCED)).map(String::as_str).unwrap_or_default();
+    let names = annotations.and_then(|all| all.get(FENCED)).map_or_default(String::as_str);
     names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 

@@ -454,7 +454,7 @@ fn hibernate(plan: &mut Plan, intent: &Intent, observed: &ObservedCluster) {
     let left = observed.pods.len();
     if left > 0 || !plan.steps.is_empty() {
         let lost = observed.pods.iter().find(|pod| observed.is_on_lost_machine(pod));
-        let cause = lost.map(|pod| format!("; the machine of {} is not ready", pod.name)).unwrap_or_default();
+        let cause = lost.map_or_default(|pod| format!("; the machine of {} is not ready", pod.name));
         plan.set_operation(
             Operation::Hibernate,
             Some(format!("{} must still terminate{cause}", counted(left, "pod"))),

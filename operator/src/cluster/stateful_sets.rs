@@ -73,7 +73,7 @@ pub fn build(
     present: Option<&StatefulSet>,
 ) -> Option<StatefulSet> {
     let PoolSource { cluster, pool, cluster_id, first, note, .. } = source;
-    let mut update = first.map(StoredUpdate::of).unwrap_or_default();
+    let mut update = first.map_or_default(StoredUpdate::of);
     let written = first.and_then(|first| Some(&first.spec.as_ref()?.template));
     let current = update.pool_template.take().or_else(|| written.cloned());
     update.record.apply(note);

@@ -258,7 +258,7 @@ fn partitions(found: &ClusterState) -> Option<Partitions> {
 fn operation(before: &KVClusterStatus, plan: &Plan, found: &ClusterState, now: Timestamp) -> Option<Shown> {
     let kind = kind(plan)?;
     let old = before.operation.as_ref().filter(|old| old.kind == kind);
-    let moves = found.observed.data.known().map(|view| view.moves.as_slice()).unwrap_or_default();
+    let moves = found.observed.data.known().map_or_default(|view| view.moves.as_slice());
     let left = i64::try_from(moves.len()).unwrap_or(i64::MAX);
     // Moves that are no longer in the list are done.
     let done = old.map_or(0, |old| old.moves_done + (old.moves_left - left).max(0));

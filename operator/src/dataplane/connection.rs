@@ -178,7 +178,7 @@ impl Connection {
             limit: MAX_EVENTS,
             ..v1::ListEventsRequest::default()
         };
-        admin.list_events(request).await.map(|response| response.events).unwrap_or_default()
+        admin.list_events(request).await.map_or_default(|response| response.events)
     }
 
     /// Whether a node was removed. This repeats the order to remove it: for a removed node that has

@@ -71,7 +71,7 @@ pub fn secret(
     let uri = |scheme: &str, port: ports::Port, uses_tls: bool| {
         let encrypted = if uses_tls { "s" } else { "" };
         let password = password.map(|password| utf8_percent_encode(password, RESERVED));
-        let login = password.map(|password| format!("{name}:{password}@")).unwrap_or_default();
+        let login = password.map_or_default(|password| format!("{name}:{password}@"));
         format!("{scheme}{encrypted}://{login}{host}:{}", port.number)
     };
     let endpoint = format!("{host}:{}", ports::GRPC.number);

@@ -37,7 +37,7 @@ pub fn seconds(milliseconds: u64) -> f64 {
 
 /// Formats 16 bytes as a UUID. Returns an empty string for an empty ID.
 pub fn id(bytes: &[u8]) -> String {
-    Uuid::from_slice(bytes).map(|id| id.to_string()).unwrap_or_default()
+    Uuid::from_slice(bytes).map_or_default(|id| id.to_string())
 }
 
 /// Returns a key as text if it is UTF-8, otherwise in base64url.

@@ -76,8 +76,7 @@ pub struct SettingChangeView {
 impl From<SettingStatus> for SettingView {
     fn from(status: SettingStatus) -> Self {
         let at = status.set.as_ref().map(|set| set.at_ms);
-        let (value, by, declared_in) =
-            status.set.map(|set| (set.value, set.by, set.declared_in)).unwrap_or_default();
+        let (value, by, declared_in) = status.set.map_or_default(|set| (set.value, set.by, set.declared_in));
         Self {
             name: status.name,
             description: status.description,

@@ -278,7 +278,7 @@ impl Catalog {
 
     /// The id of a manifest, and the manifest with this cluster and without a store.
     fn with_source(&self, manifest: &BackupManifest) -> Result<(String, BackupManifest), BackupError> {
-        let id = manifest.source.as_ref().map(|source| source.backup.clone()).unwrap_or_default();
+        let id = manifest.source.as_ref().map_or_default(|source| source.backup.clone());
         if id.is_empty() {
             return Err(BackupError::Options("a manifest needs the id of its backup".to_owned()));
         }

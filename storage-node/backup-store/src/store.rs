@@ -165,7 +165,7 @@ impl Store {
 
     /// Identifies the key for files in this store. Empty: they are not encrypted.
     pub fn key_id(&self) -> Bytes {
-        self.key().map(EncryptionKey::id).unwrap_or_default()
+        self.key().map_or_default(EncryptionKey::id)
     }
 
     /// Fails if this store has another key than that of the metadata leader. `key_id` is absent if that is

@@ -112,7 +112,7 @@ async fn tree_nodes_are_counted_apart_from_items_and_read_from_any_position() {
     let items = vec![(0, list), tree_node(1), tree_node(2), tree_node(5), (0, text)];
     let file = write(&catalog, "one", &items).await;
     assert_eq!(file.items, 2);
-    assert!(read(&catalog, &file, None).await.unwrap() == items);
+    assert_eq!(read(&catalog, &file, None).await.unwrap(), items);
 
     let reader = DataFileReader::open(catalog.store(), &file).await.unwrap();
     let bucket = &reader.buckets()[0];
@@ -174,7 +174,7 @@ async fn a_reader_continues_at_the_block_of_its_position() {
     let reader = DataFileReader::open(catalog.store(), &file).await.unwrap();
     assert_eq!(reader.buckets()[0].blocks.len(), 7);
     for (position, (_, last)) in items.iter().enumerate() {
-        assert!(read(&catalog, &file, Some(&last.key)).await.unwrap() == items[position + 1..]);
+        assert_eq!(read(&catalog, &file, Some(&last.key)).await.unwrap(), items[position + 1..]);
     }
 }
 

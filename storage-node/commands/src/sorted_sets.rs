@@ -209,7 +209,7 @@ fn pop(context: &mut Context<'_>, words: &[Bytes], end: End) -> Result<Reply> {
         _ => return Err(Error::syntax()),
     };
     let popped = pop_from_first(context, std::slice::from_ref(word(words, 1)), end, count.unwrap_or(1))?;
-    let elements = popped.map(|(_, elements)| elements).unwrap_or_default();
+    let elements = popped.map_or_default(|(_, elements)| elements);
     Ok(match count {
         Some(_) => elements_reply(elements, true),
         None => Reply::Array(elements.into_iter().flat_map(element_replies).collect()),

@@ -251,7 +251,7 @@ pub fn unknown_command(words: &[Bytes]) -> Error {
     let truncated = |word: &Bytes, max: usize| {
         String::from_utf8_lossy(word.get(..word.len().min(max)).unwrap_or_default()).into_owned()
     };
-    let name = words.first().map(|name| truncated(name, 128)).unwrap_or_default();
+    let name = words.first().map_or_default(|name| truncated(name, 128));
     let mut arguments = String::new();
     for word in words.iter().skip(1) {
         if arguments.len() >= 128 {

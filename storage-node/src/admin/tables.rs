@@ -158,7 +158,7 @@ impl Tables {
             .filter(stays)
             .find(|status| status.state() == index_status::State::Building && !is_requested(status));
         let Some(status) = building else { return Ok(()) };
-        let index = status.index.as_ref().map(|index| index.name.as_str()).unwrap_or_default();
+        let index = status.index.as_ref().map_or_default(|index| index.name.as_str());
         let message = format!(
             "index {index} of table {name} is being built ({} %): wait until it is ready, or drop it",
             status.percent

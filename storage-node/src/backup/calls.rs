@@ -108,8 +108,8 @@ impl Backups {
         let job = progress(state.job());
         let test = progress(state.restore_tests().first());
         let config = self.stores.config();
-        let schedule = config.backup_schedule.as_ref().map(ToString::to_string).unwrap_or_default();
-        let test_schedule = config.backup_test_schedule.as_ref().map(ToString::to_string).unwrap_or_default();
+        let schedule = config.backup_schedule.as_ref().map_or_default(ToString::to_string);
+        let test_schedule = config.backup_test_schedule.as_ref().map_or_default(ToString::to_string);
         Ok(ListBackupsResponse { backups, job, test, store, schedule, test_schedule })
     }
 
@@ -132,7 +132,7 @@ impl Backups {
                 None => break,
                 Some(Ok(())) => {}
                 Some(Err(error)) if error.is_permanent() => {
-                    let name = table.entry.as_ref().map(|entry| entry.name.as_str()).unwrap_or_default();
+                    let name = table.entry.as_ref().map_or_default(|entry| entry.name.as_str());
                     let first = file.first_bucket;
                     let last = file.last_bucket;
                     damages.push(format!("table {name}, buckets {first} to {last}: {error}"));
@@ -370,7 +370,7 @@ async fn summary(
         };
         damage = damage.or(found);
         tables.push(BackupTableSummary {
-            name: table.entry.as_ref().map(|entry| entry.name.clone()).unwrap_or_default(),
+            name: table.entry.as_ref().map_or_default(|entry| entry.name.clone()),
             items: table.files.iter().map(|file| file.items).sum(),
             bytes: table.files.iter().map(|file| file.bytes).sum(),
             restorable_until_ms: until_ms.unwrap_or_default(),

@@ -111,7 +111,7 @@ impl BackupMonitor {
 
     async fn run_once(&self, known: &mut MonitorState) {
         let state = self.meta.applied_state();
-        let tables = state.as_deref().map(tables).unwrap_or_default();
+        let tables = state.as_deref().map_or_default(tables);
         let is_complete = match state.zip(self.stores.url()) {
             Some((state, store)) => {
                 self.protect(known, &state, &store, &tables).await.unwrap_or_else(|Problem(problem)| {

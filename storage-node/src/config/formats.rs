@@ -84,7 +84,7 @@ macro_rules! format_of {
 
             fn parse(text: &str) -> Result<$value, String> {
                 let parse: fn(&str) -> Result<$value, _> = $parse;
-                parse(text).map_err(|error| error.to_string())
+                parse(text).map_err(message)
             }
 
             fn show(value: &$value) -> String {
@@ -97,6 +97,10 @@ macro_rules! format_of {
             })?
         }
     };
+}
+
+fn message(error: impl ToString) -> String {
+    error.to_string()
 }
 
 format_of!(u8, "N");
@@ -183,7 +187,7 @@ fn choices<T: ValueEnum>() -> String {
 }
 
 fn name_of(value: &impl ValueEnum) -> String {
-    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    value.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 fn repeatable(flag: Arg) -> Arg {

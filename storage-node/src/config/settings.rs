@@ -108,7 +108,7 @@ impl Declaration {
             let similarity = |other: &Self| strsim::jaro_winkler(&name.replace('-', "_"), other.name);
             let best = DECLARATIONS.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
             let best = best.filter(|best| similarity(best) >= MIN_SIMILARITY);
-            let hint = best.map(|best| format!("; did you mean {:?}?", best.name)).unwrap_or_default();
+            let hint = best.map_or_default(|best| format!("; did you mean {:?}?", best.name));
             UnknownSetting { name: name.to_owned(), hint }
         })
     }
@@ -120,7 +120,7 @@ impl Declaration {
     /// The default is only in the help text: clap would treat its own default as a value of the user.
     fn flag(&'static self) -> Arg {
         let default = self.default.filter(|default| !default.is_empty());
-        let default = default.map(|default| format!(" [default: {default}]")).unwrap_or_default();
+        let default = default.map_or_default(|default| format!(" [default: {default}]"));
         // The flags are created once for each process.
         let flag = Arg::new(self.name)
             .long(&*self.name.replace('_', "-").leak())

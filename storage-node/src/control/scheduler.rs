@@ -267,7 +267,7 @@ impl Scheduler {
             return false;
         }
         let plan = self.plan_if_due(state).await;
-        let mut orders = plan.map(|plan| plan.moves.clone()).unwrap_or_default();
+        let mut orders = plan.map_or_default(|plan| plan.moves.clone());
         orders.retain(|order| drain::helps_drain(state, &leaving, order));
         // The other moves are started when some of these have ended.
         orders.truncate(MAX_ACTIVE_MOVES.saturating_sub(state.active_moves().count()));

@@ -114,7 +114,7 @@ node_calls! {
     ReportSubscribersRequest -> ReportSubscribersResponse: |node, call| Ok(node.channels.remote.receive(call));
     ListSubscriptionsRequest -> ListSubscriptionsResponse: |node, call| Ok(node.channels.list(&call).await);
     ListClientsRequest -> ListClientsResponse:
-        |node, call| Ok(node.client_list.get().map(|list| list(&call)).unwrap_or_default());
+        |node, call| Ok(node.client_list.get().map_or_default(|list| list(&call)));
     FindScriptRequest -> FindScriptResponse:
         |node, call| Ok(FindScriptResponse { source: node.scripts.source(&call.user, &call.digest) });
     FlushScriptsRequest -> (): |node, call| {

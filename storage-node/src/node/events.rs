@@ -168,7 +168,7 @@ impl Member {
     }
 
     fn local_events(&self, request: &ListEventsRequest) -> ListEventsResponse {
-        let mut log = self.meta.local_state().map(|state| state.events().clone()).unwrap_or_default();
+        let mut log = self.meta.local_state().map_or_default(|state| state.events().clone());
         for event in self.observed_events() {
             log.record(event);
         }

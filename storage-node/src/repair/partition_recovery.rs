@@ -205,8 +205,8 @@ fn describe_active(state: &MetaState, partition: &Partition, survivor: ReplicaId
     PartitionRecovery {
         partition: partition.id.0,
         replica: survivor.0,
-        node: node.map(convert::node_bytes).unwrap_or_default(),
-        table: table.map(|table| table.name.to_string()).unwrap_or_default(),
+        node: node.map_or_default(convert::node_bytes),
+        table: table.map_or_default(|table| table.name.to_string()),
         ..PartitionRecovery::default()
     }
 }

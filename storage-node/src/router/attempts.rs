@@ -190,7 +190,7 @@ impl Router {
         let leader = self.known_leader(partition).filter(|node| *node != self.parts.node);
         let map = self.map();
         let details = leader.and_then(|node| map.node_details(node));
-        let address = details.map(|details| details.addresses.grpc.clone()).unwrap_or_default();
+        let address = details.map_or_default(|details| details.addresses.grpc.clone());
         failure::not_leader(partition, leader, address)
     }
 

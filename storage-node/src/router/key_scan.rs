@@ -59,7 +59,7 @@ impl<'a> KeyScan<'a> {
         let position = cursor::decode_scan(router.cluster(), table, &self.request)?;
         let is_last = position.is_none();
         // The last page has released the snapshots.
-        self.snapshot.id = position.map(|position| position.snapshot_id).unwrap_or_default();
+        self.snapshot.id = position.map_or_default(|position| position.snapshot_id);
         Ok(KeyPage { keys: page.items.into_iter().map(|item| item.key).collect(), is_first, is_last })
     }
 }

@@ -439,8 +439,7 @@ impl Router {
             return Err(PrepareError::CrossSlot(request));
         }
         let options = |settings: &TableSettings| (settings.max_rate, settings.touch_on_read_ms);
-        let (max_rate, touch_on_read_ms) =
-            self.map().stored_settings(table.id).map(options).unwrap_or_default();
+        let (max_rate, touch_on_read_ms) = self.map().stored_settings(table.id).map_or_default(options);
         let permit = authorized.admit(&table, max_rate, Demand::of(&request, context.counted_operations))?;
         retry::identify(&mut request, &context.caller)?;
         fill_in(&mut request, &table, &self.parts.limits, touch_on_read_ms);

@@ -241,7 +241,7 @@ impl RedisCommands {
             script: self.prepared.script_digests.get(self.slowest).cloned().flatten().unwrap_or_default(),
             user: &self.request()?.environment.as_ref()?.user,
             client_address: self.client.as_ref().map_or("", ClientPresence::address),
-            client_name: self.client.as_ref().map(ClientPresence::name).unwrap_or_default(),
+            client_name: self.client.as_ref().map_or_default(ClientPresence::name),
         })
     }
 }
@@ -258,7 +258,7 @@ pub(super) fn begin_forwarded(
         let map = router.map();
         let table =
             group.applied().descriptor().and_then(|owned| map.map().tables.get(&owned.table).cloned());
-        table.map(|table| table.name.to_string()).unwrap_or_default()
+        table.map_or_default(|table| table.name.to_string())
     };
     let mut span = traces.begin_forwarded(&traces.from_forwarded(trace), operation, table)?;
     span.set_attribute("trilith.partition", group.group.to_string());

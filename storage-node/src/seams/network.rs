@@ -113,7 +113,7 @@ pub async fn open(address: &str) -> ConnectResult {
 }
 
 fn current_tls() -> PeerTls {
-    PEER_TLS.get().map(|current| current()).unwrap_or_default()
+    PEER_TLS.get().map_or_default(|current| current())
 }
 
 /// Opens a connection with these settings. The caller limits the time.

@@ -390,7 +390,7 @@ impl AccessControl {
             return self.log_in_with_token(transport, name, secret);
         }
         let policy = self.policy();
-        let credentials = policy.users.get(name).map(|user| &user.credentials[..]).unwrap_or_default();
+        let credentials = policy.users.get(name).map_or_default(|user| &user.credentials[..]);
         let caller = |credential: &Credential| {
             transport.authenticated_caller(name.to_owned(), credential.clone(), None)
         };

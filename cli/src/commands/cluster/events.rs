@@ -89,7 +89,7 @@ fn event_text(events: &[ClusterEvent]) -> String {
 /// Formats a time in UTC, to the second.
 pub(super) fn show_time(at_ms: u64) -> String {
     let at = i64::try_from(at_ms).ok().and_then(|at_ms| Timestamp::from_millisecond(at_ms).ok());
-    at.map(|at| at.strftime("%Y-%m-%d %H:%M:%S").to_string()).unwrap_or_default()
+    at.map_or_default(|at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
 fn kind_name(event: &ClusterEvent) -> String {

@@ -47,7 +47,7 @@ pub fn partitions_from_map(
 ) -> Result<Vec<PartitionStatus>, Error> {
     let name = |entry: &PartitionEntry| {
         let table = map.tables.iter().find(|table| table.table == entry.table);
-        table.map(|table| table.name.clone()).unwrap_or_default()
+        table.map_or_default(|table| table.name.clone())
     };
     if !table.is_empty() && !map.tables.iter().any(|entry| entry.name == table) {
         return Err(Error::UnknownTable(table.to_owned()));

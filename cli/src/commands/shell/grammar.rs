@@ -96,7 +96,7 @@ pub fn help(words: &[OsString]) -> anyhow::Result<Exit> {
 fn list(command: &clap::Command) -> impl Iterator<Item = (String, String)> {
     let commands = command.get_subcommands().filter(|command| !UNSUPPORTED.contains(&command.get_name()));
     let commands = commands.map(|command| {
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let about = command.get_about().map_or_default(ToString::to_string);
         let aliases = command.get_visible_aliases().collect::<Vec<_>>().join(", ");
         let about = if aliases.is_empty() { about } else { format!("{about} [aliases: {aliases}]") };
         (command.get_name().to_owned(), about)

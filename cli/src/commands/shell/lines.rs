@@ -46,7 +46,7 @@ impl<R: BufRead> Lines for Script<R> {
             Err(error) => return Err(error.into()),
         }
         self.taken += 1;
-        for end in [b'\n', b'\r'] {
+        for end in *b"\n\r" {
             if line.last() == Some(&end) {
                 line.pop();
             }

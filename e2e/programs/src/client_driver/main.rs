@@ -202,7 +202,7 @@ impl Driver {
             Call::ListTables => self.client.list_tables().await?.into(),
             Call::DeleteTable => self.client.delete_table(table.name()).await.map(|()| Value::Null)?,
             Call::CreateIndex { index, path, r#type, unique } => {
-                let options = IndexOptions { value_type: r#type.map(Into::into).unwrap_or_default(), unique };
+                let options = IndexOptions { value_type: r#type.map_or_default(Into::into), unique };
                 table.create_index(&index, &path, options).await.map(|()| Value::Null)?
             }
             Call::DeleteIndex { index } => table.delete_index(&index).await.map(|()| Value::Null)?,

@@ -67,7 +67,7 @@ pub fn items(items: Vec<Item>) -> Value {
 }
 
 pub fn page(page: Option<Page>) -> Value {
-    let (found, cursor) = page.map(|page| (page.items, page.cursor)).unwrap_or_default();
+    let (found, cursor) = page.map_or_default(|page| (page.items, page.cursor));
     json!({ "items": items(found), "cursor": JsonBytes(cursor) })
 }
 

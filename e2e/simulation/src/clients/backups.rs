@@ -65,7 +65,7 @@ impl<'a> BackupWorkload<'a> {
 
     /// Creates backups and marks, one after the other. Never returns. Both are allowed to fail.
     pub async fn run(&self, admin: &Admin, mut random: StdRng) {
-        for number in 1_u64.. {
+        for number in 1..u64::MAX {
             tokio::time::sleep(Duration::from_millis(random.random_range(500..3_000))).await;
             if back_up(admin).await.is_err() {
                 continue;
@@ -147,7 +147,7 @@ impl<'a> BackupWorkload<'a> {
 /// Restores the newest saved state again and again while the table is written, and collects the names of the new
 /// tables. Requests are allowed to fail.
 pub async fn restore_latest(stage: &Stage<'_>, admin: &Admin, table: &str, restored: &mut Vec<String>) {
-    for number in 1_u64.. {
+    for number in 1..u64::MAX {
         tokio::time::sleep(stage.up_to(MAX_RESTORE_PAUSE)).await;
         // The end of a continuous backup adds an increment for all tables, so the next restore differs.
         if let Some(name) = restored.last().cloned() {

@@ -12,7 +12,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(20);
 
 /// Makes transfers. Never returns.
 pub async fn transfer(table: Table, pause: Duration) {
-    for number in 1_u64.. {
+    for number in 1..u64::MAX {
         for key in KEYS {
             set(&table, key, &number.to_string()).await;
             tokio::time::sleep(pause / 2).await;

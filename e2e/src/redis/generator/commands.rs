@@ -141,7 +141,7 @@ impl Generator {
     pub(super) fn queued(&mut self) -> Command {
         loop {
             let command = self.command(true);
-            let name = command.words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+            let name = command.words.first().map_or_default(|name| name.to_ascii_uppercase());
             let is = |one: &&str| one.as_bytes() == name;
             let is_unknown =
                 UNKNOWN_NAMES.iter().any(|unknown| unknown.as_bytes().eq_ignore_ascii_case(&name));
@@ -173,7 +173,7 @@ impl Generator {
             1 => words.truncate(1),
             _ => {
                 // Otherwise the timeout would become a key, in another slot.
-                let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+                let name = words.first().map_or_default(|name| name.to_ascii_uppercase());
                 if ["BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"].iter().any(|one| one.as_bytes() == name) {
                     words.pop();
                 }

@@ -211,5 +211,5 @@ impl Generator {
 }
 
 pub(super) fn pick(random: &mut StdRng, words: &[&str]) -> Vec<u8> {
-    words.choose(random).map(|word| word.as_bytes().to_vec()).unwrap_or_default()
+    words.choose(random).map_or_default(|word| word.as_bytes().to_vec())
 }

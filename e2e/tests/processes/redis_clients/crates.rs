@@ -91,7 +91,7 @@ async fn redis_round(connection: &mut impl AsyncCommands, name: &str) -> anyhow:
     let sums: Vec<i64> = pipeline.query_async(connection).await?;
     ensure!(sums.iter().copied().eq(9..9 + KEYS as i64), "a pipeline gives {sums:?}");
     let wrong: redis::RedisResult<i64> = connection.incr(&key, 1).await;
-    let wrong = wrong.err().map(|error| error.to_string()).unwrap_or_default();
+    let wrong = wrong.err().map_or_default(|error| error.to_string());
     ensure!(wrong.contains("not an integer"), "INCR of a text: {wrong:?}");
     Ok(())
 }

@@ -89,7 +89,7 @@ async fn grpc(endpoint: &str, user: Option<&User>) -> anyhow::Result<String> {
 
 async fn rest(address: SocketAddr, user: Option<&User>) -> anyhow::Result<String> {
     // curl omits a header without a value.
-    let header = format!("authorization:{}", user.map(User::authorization).unwrap_or_default());
+    let header = format!("authorization:{}", user.map_or_default(User::authorization));
     Ok(curl(&["--header", &header, &format!("http://{address}/api/v1/kv/k")]).await?.text())
 }
 

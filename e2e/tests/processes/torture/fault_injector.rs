@@ -75,7 +75,7 @@ impl<'a> FaultInjector<'a> {
                 self.end(fault).with_context(|| format!("cannot end the fault: {fault}"))?;
                 let loss = losses.iter().position(|(of, _)| *of == fault).map(|at| losses.swap_remove(at).1);
                 let lost = loss.map(Loss::end).transpose()?;
-                let lost = lost.map(|lost| format!("; {lost} packets were dropped")).unwrap_or_default();
+                let lost = lost.map_or_default(|lost| format!("; {lost} packets were dropped"));
                 self.record(format!("ended: {fault}{lost}"));
             }
             self.check_running()?;

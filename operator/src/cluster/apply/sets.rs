@@ -42,7 +42,7 @@ impl Executor<'_> {
     /// Changes what only one `StatefulSet` has, or creates it.
     pub(super) async fn change_set(&self, seat: &Seat, change: impl FnOnce(&mut Set)) -> StepResult {
         let sets = self.sets.lock().clone();
-        let mut own = sets.get(seat).map(|present| set_of(present)).unwrap_or_default();
+        let mut own = sets.get(seat).map_or_default(|present| set_of(present));
         change(&mut own);
         self.write_set(seat, &own, stateful_sets::first_of(&sets, &seat.pool), &TemplateNote::Unchanged).await
     }

@@ -74,7 +74,7 @@ impl Plan {
 
     /// Records what the replacement of a CA waits for, and when to look again.
     pub fn wait(&mut self, purpose: Purpose, why: &str, seconds: u64) {
-        let others = self.rotation.take().map(|others| others + "; ").unwrap_or_default();
+        let others = self.rotation.take().map_or_default(|others| others + "; ");
         self.rotation = Some(format!("{others}new CA for {purpose}: {why}"));
         self.requeue = self.requeue.into_iter().chain([seconds]).min();
     }
@@ -121,7 +121,7 @@ fn authority_step(inputs: &Inputs<'_>, purpose: Purpose) -> Option<Step> {
 
 /// The declared or generated certificate, or why the nodes would not load it.
 fn usable_source(inputs: &Inputs<'_>, purpose: Purpose, security: &Security) -> Result<Data, String> {
-    let source = data_of(purpose.source_in(inputs.secrets)).map(for_nodes).unwrap_or_default();
+    let source = data_of(purpose.source_in(inputs.secrets)).map_or_default(for_nodes);
     let name = purpose.source(&inputs.cluster.name_any(), security);
     let unusable = |why: &dyn Display| format!("the certificate in Secret {name} cannot be used: {why}");
     peer_tls(&source).map_err(|why| unusable(&why))?;
@@ -316,7 +316,7 @@ mod tests {
         let old = for_nodes(&issued(START));
         let new = issued(now);
         let [Step::RollOut(both)] = &steps(Some(&new), Some(&old), 0, false, now)[..] else { panic!() };
-        assert!(both[CERTIFICATE] == old[CERTIFICATE]);
+        assert_eq!(both[CERTIFICATE], old[CERTIFICATE]);
         let after = |seconds| steps(Some(&new), Some(both), now, false, now + seconds);
         assert!(matches!(&after(5)[..], [Step::UpdateFiles { .. }]));
         assert!(matches!(&after(600)[..], [Step::RollOut(next)] if next[CERTIFICATE] == new[CERTIFICATE]));

@@ -58,7 +58,7 @@ pub fn preflight(
     metadata.annotations.get_or_insert_default().extend([owned(LINKERD_INJECTION)]);
     let mut spec = template.spec.unwrap_or_default();
     count_as_storage_pod(&mut spec);
-    let resources = resources(&spec, Some(node.present).filter(|_| place == PreflightPlace::SameMachine));
+    let resources = resources(&spec, (place == PreflightPlace::SameMachine).then_some(node.present));
     only_print_version(&mut spec, resources);
     match place {
         PreflightPlace::SameMachine => pin(&mut spec, &present, node.host),

@@ -178,6 +178,6 @@ fn await_result(intent: &Intent, observed: &ObservedCluster, pod: &Pod, prefligh
     }
     let problem =
         Some(&preflight.problem).filter(|problem| !problem.is_empty()).or(preflight.warning.as_ref());
-    let problem = problem.map(|problem| format!(" ({problem})")).unwrap_or_default();
+    let problem = problem.map_or_default(|problem| format!(" ({problem})"));
     Decision::Wait(format!("{} tries the change before {} restarts{problem}", preflight.name, pod.name))
 }

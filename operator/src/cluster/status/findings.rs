@@ -58,7 +58,7 @@ pub fn deletion_report(plan: &Plan, outcome: &Outcome, paused: bool) -> Report {
     };
     let findings =
         progress.conditions(Finding::ready(false, Reason::Deleting, "the cluster is being deleted"));
-    Report { findings: findings.into(), summary: progress.cause().map(summarize).unwrap_or_default() }
+    Report { findings: findings.into(), summary: progress.cause().map_or_default(summarize) }
 }
 
 /// The report about a cluster that never had a valid spec. Its state is not evaluated, so the conditions

@@ -89,7 +89,7 @@ impl Problems {
             Some((store, id)) => (store, self.cluster_id("spec.restore.store", id)),
             None => (url, None),
         };
-        let cluster = cluster.map(|id| id.to_bytes().to_vec().into()).unwrap_or_default();
+        let cluster = cluster.map_or_default(|id| id.to_bytes().to_vec().into());
         BackupSource { store: store.to_owned(), cluster, ..BackupSource::default() }
     }
 

@@ -68,7 +68,7 @@ pub(super) fn describe(cluster: &Cluster<'_>, draft: &Draft<'_>, model: Option<&
     names.sort_unstable();
     let more = names.len().checked_sub(MAX_NAMES).filter(|more| *more > 0);
     names.truncate(MAX_NAMES);
-    let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();
+    let more = more.map_or_default(|more| format!(" and {more} more"));
     format!(
         "{}{more} {} no replicas: {reason}",
         names.join(", "),

@@ -33,7 +33,7 @@ impl Loads for Layout<'_> {
     }
 
     fn affected_nodes(&self, at: usize) -> Vec<NodeIndex> {
-        self.get(at).map(|replicas| replicas.after.clone()).unwrap_or_default()
+        self.get(at).map_or_default(|replicas| replicas.after.clone())
     }
 
     /// Prefers the table of which `from` has the largest surplus, so that each table is balanced

@@ -103,7 +103,7 @@ fn check_entries(store: &mut MemoryStore, expected: &[Entry]) {
     let mut collection = Collection::open(&mut context, &KEY, Kind::Set).unwrap();
     let mut tree = collection.tree(&mut context, 0);
     let length = expected.len();
-    assert!(tree.range(0..u64::MAX, false).unwrap() == expected);
+    assert_eq!(tree.range(0..u64::MAX, false).unwrap(), expected);
     let middle = tree.range(length as u64 / 3..length as u64 / 2, true).unwrap();
     assert!(middle.iter().rev().eq(&expected[length / 3..length / 2]));
     for rank in [0, length / 2, length] {

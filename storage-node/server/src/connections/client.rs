@@ -49,7 +49,7 @@ pub struct ClientConnection {
 impl ClientConnection {
     /// Accepts a connection over TCP, with or without TLS.
     pub fn accept(protocol: Protocol, stream: Box<dyn Socket>, tls: &Arc<Tls>) -> (ServerStream, Arc<Self>) {
-        let address = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
+        let address = stream.peer_addr().map_or_default(|address| address.to_string());
         let must_authenticate = tls.access().policy().mode == SecurityMode::Required;
         let stream = tls.accept(stream);
         let client = Self::new(protocol, address, Arc::clone(stream.transport()), must_authenticate);

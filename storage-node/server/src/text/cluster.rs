@@ -8,7 +8,7 @@ use super::response::{NOT_FOUND, count, found, put_line};
 /// `CLUSTER_STATUS`: `OK|n`, then n lines `name|value`.
 pub fn status(status: &StatusResponse) -> Vec<u8> {
     let alive = status.nodes.iter().filter(|node| node.alive).count();
-    let leader = leader_of(status).map(|entry| entry.name.clone()).unwrap_or_default();
+    let leader = leader_of(status).map_or_default(|entry| entry.name.clone());
     let lines = [
         ("cluster", id(&status.cluster)),
         ("leader", leader),
@@ -77,7 +77,7 @@ fn state(entry: &NodeEntry) -> &'static str {
 }
 
 fn id(bytes: &[u8]) -> String {
-    Uuid::from_slice(bytes).map(|id| id.to_string()).unwrap_or_default()
+    Uuid::from_slice(bytes).map_or_default(|id| id.to_string())
 }
 
 #[cfg(test)]

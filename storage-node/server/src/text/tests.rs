@@ -100,7 +100,7 @@ impl Store for MemoryStore {
             .take_while(|(key, _)| request.end.is_empty() || **key < request.end)
             .map(|(key, value)| Item { key: key.clone(), value: value.clone(), ..Item::default() });
         let items = found.by_ref().take(PAGE).collect();
-        let cursor = found.next().map(|item| item.key).unwrap_or_default();
+        let cursor = found.next().map_or_default(|item| item.key);
         std::future::ready(Ok(ScanResponse { items, cursor })).boxed()
     }
 

@@ -44,9 +44,8 @@ impl JobDriver {
         };
         self.find_newest(store, state, now_ms).await;
         let newest_ms = self.newest.started_ms;
-        let backup =
-            backups.map(|times| schedule::backup(times, state, newest_ms, now_ms)).unwrap_or_default();
-        let test = tests.map(|times| schedule::restore_test(times, state, now_ms)).unwrap_or_default();
+        let backup = backups.map_or_default(|times| schedule::backup(times, state, newest_ms, now_ms));
+        let test = tests.map_or_default(|times| schedule::restore_test(times, state, now_ms));
         self.meta.record_backups(BackupAge { newest_ms, overdue_ms: backup.overdue_ms }, test.overdue_ms);
         let Some((cluster, store)) = state.cluster().zip(store) else { return };
         if backup.starts {
@@ -78,7 +77,7 @@ impl JobDriver {
         }
         let Some(store) = store else { return };
         let ended = state.job().filter(|job| job.ended_ms != 0);
-        let job = ended.map(|job| job.id.clone()).unwrap_or_default();
+        let job = ended.map_or_default(|job| job.id.clone());
         let is_recent = self.newest.listed_at.is_some_and(|at| at.elapsed() < LIST_INTERVAL);
         if is_recent && self.newest.job == job {
             return;

@@ -32,7 +32,7 @@ pub fn decide<'a>(
     };
     let at = position(tables, state.table_entry(table.id));
     let progress = restores::restore_progress(state, &view.observed(), &table.name).unwrap_or_default();
-    let name = tables.get(at).map(name_of).unwrap_or_default();
+    let name = tables.get(at).map_or_default(name_of);
     let decision = if progress.is_permanent {
         Decision::End(format!("table {name}: {}", progress.problem))
     } else if let Some(node) = nodes_of(state, table).find(|node| view.has_full_disk(*node)) {
@@ -77,7 +77,7 @@ fn position(tables: &[BackupTable], hidden: Option<TableEntry>) -> usize {
 }
 
 fn name_of(table: &BackupTable) -> &str {
-    table.entry.as_ref().map(|entry| entry.name.as_str()).unwrap_or_default()
+    table.entry.as_ref().map_or_default(|entry| entry.name.as_str())
 }
 
 fn nodes_of(state: &MetaState, table: &Table) -> impl Iterator<Item = NodeId> {

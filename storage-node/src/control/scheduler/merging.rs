@@ -62,7 +62,7 @@ impl Scheduler {
     /// Advances the active merges, and starts new ones. Returns whether there are any.
     pub(super) async fn merge(&mut self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
         let alive = view.alive();
-        let known = state.active_merges().next().map(|_| view.reports().groups(&alive)).unwrap_or_default();
+        let known = state.active_merges().next().map_or_default(|_| view.reports().groups(&alive));
         let now = clock::now();
         let mut merges = Vec::new();
         let mut freezing = HashMap::new();

@@ -55,7 +55,7 @@ impl SpanMetrics {
     /// Counts a span as queued, unless the queue is full.
     fn admit(&self) -> bool {
         let one_more = |waiting| (waiting < MAX_QUEUED_SPANS).then_some(waiting + 1);
-        let admitted = self.waiting.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
+        let admitted = self.waiting.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
         if !admitted {
             self.dropped.inc();
         }

@@ -207,10 +207,7 @@ impl Shared {
         let rejection = admission.reserve(route, offer.bytes.saturating_sub(kept_bytes)).err();
         // The previous attempt may have ended only just before the reservation.
         let (kept_files, _) = admission.interrupted.progress(route, offer.transfer);
-        SnapshotOfferResponse {
-            rejection: rejection.map(|why| why.to_string()).unwrap_or_default(),
-            kept_files,
-        }
+        SnapshotOfferResponse { rejection: rejection.map_or_default(|why| why.to_string()), kept_files }
     }
 }
 

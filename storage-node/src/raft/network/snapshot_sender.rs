@@ -95,7 +95,7 @@ impl Transfer {
         let snapshot = self.snapshot.clone();
         let scratch = Arc::clone(scratch);
         let skipped = self.sent.len();
-        let from = self.sent.last().map(|(end, _)| end.clone()).unwrap_or_default();
+        let from = self.sent.last().map_or_default(|(end, _)| end.clone());
         move || RemainingFiles::begin(snapshot, scratch, skipped, &from)
     }
 }

@@ -403,7 +403,7 @@ mod tests {
             Some(Body::Append(append)) => buffer.contains(&append.entries[0].as_ptr()),
             _ => false,
         };
-        assert!(decoded == frame);
+        assert_eq!(decoded, frame);
         assert_eq!(decoded.messages.iter().map(is_shared).collect::<Vec<_>>(), [false, true]);
     }
 

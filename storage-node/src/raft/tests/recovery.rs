@@ -122,8 +122,8 @@ async fn the_surviving_replica_keeps_its_whole_log_and_ignores_the_others() {
     assert_eq!(group_of(host).leading_term(), Some(term), "a repeated request changed something");
 
     // The lost nodes return. They are a majority of the old configuration.
-    for at in 0..SURVIVOR {
-        world.hosts[at].start_again().await;
+    for host in &mut world.hosts[..SURVIVOR] {
+        host.start_again().await;
     }
     let returned = || world.hosts[..SURVIVOR].iter().map(group_of);
     eventually("they elect a leader", || returned().any(|group| group.lease_holds())).await;

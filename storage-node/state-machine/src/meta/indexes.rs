@@ -52,7 +52,7 @@ pub fn with_indexes(
 
 /// Whether the indexes of a table are the same as in a repeated create request.
 pub fn has_same_indexes(entry: &TableEntry, create: &CreateTable) -> bool {
-    let known = entry.settings.as_ref().map(|settings| settings.indexes.as_slice()).unwrap_or_default();
+    let known = entry.settings.as_ref().map_or_default(|settings| settings.indexes.as_slice());
     let alike = |wanted: &IndexSettings| known.iter().any(|known| is_same_index(known, wanted));
     known.len() == create.indexes.len() && create.indexes.iter().all(alike)
 }

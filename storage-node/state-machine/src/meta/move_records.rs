@@ -247,7 +247,7 @@ impl MetaState {
     /// The voters of a partition in the map.
     pub(super) fn voters_of(&self, partition: PartitionId) -> BTreeSet<ReplicaId> {
         let partition = self.map.partitions.get(&partition);
-        partition.map(|partition| partition.voters().map(|voter| voter.id).collect()).unwrap_or_default()
+        partition.map_or_default(|partition| partition.voters().map(|voter| voter.id).collect())
     }
 
     fn allocate_learner(&mut self, record: &MoveRecord) -> Result<(), Rejection> {

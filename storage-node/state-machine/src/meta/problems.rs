@@ -273,7 +273,7 @@ impl ProblemList {
 /// The message of a problem about one node, table or partition.
 pub(super) fn message_about(kind: Kind, name: &str) -> String {
     let rule = RULES.iter().find(|rule| rule.kind == kind);
-    rule.map(|rule| rule.one.replace("NAME", name)).unwrap_or_default()
+    rule.map_or_default(|rule| rule.one.replace("NAME", name))
 }
 
 /// The symptoms in a node's own report, with the age of each.

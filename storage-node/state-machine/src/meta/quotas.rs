@@ -50,5 +50,5 @@ pub(super) fn symptoms(state: &MetaState, observed: &ObservedReports<'_>) -> Vec
 
 fn quotas_of(state: &MetaState, table: TableId) -> (u64, u32) {
     let quotas = |settings: &TableSettings| (settings.max_bytes, settings.max_rate);
-    state.tables.get(&table).and_then(|details| details.settings.as_ref()).map(quotas).unwrap_or_default()
+    state.tables.get(&table).and_then(|details| details.settings.as_ref()).map_or_default(quotas)
 }

@@ -236,7 +236,7 @@ impl MetaState {
 
     fn head(&self) -> StoredHead {
         StoredHead {
-            cluster: self.cluster.map(|id| Bytes::copy_from_slice(&id.to_bytes())).unwrap_or_default(),
+            cluster: self.cluster.map_or_default(|id| Bytes::copy_from_slice(&id.to_bytes())),
             cluster_version: self.cluster_version,
             revision: self.map.revision.0,
             next_table: self.counters.table,

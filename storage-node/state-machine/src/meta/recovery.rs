@@ -312,7 +312,7 @@ pub fn plan_recovery(
         .collect();
     let plan = affected.into_iter().map(|partition| {
         let table = state.map.tables.get(&partition.table);
-        let table = table.map(|table| table.name.to_string()).unwrap_or_default();
+        let table = table.map_or_default(|table| table.name.to_string());
         let id = partition.id.0;
         match chosen.get(&partition.id) {
             Some(survivor) => PartitionRecovery {

@@ -64,12 +64,12 @@ pub fn status(
     let balanced = plan.filter(|plan| moves == 0 && plan.is_balanced());
     let bytes = |id: [u8; 16]| bytes::Bytes::copy_from_slice(&id);
     let mut response = StatusResponse {
-        cluster: state.cluster().map(|id| bytes(id.to_bytes())).unwrap_or_default(),
+        cluster: state.cluster().map_or_default(|id| bytes(id.to_bytes())),
         this_node: bytes(answering.node.to_bytes()),
         version: answering.version.clone(),
         cluster_version: state.cluster_version(),
         map_revision: state.map().revision.0,
-        meta_leader: groups.leader(PartitionId::META).map(convert::node_bytes).unwrap_or_default(),
+        meta_leader: groups.leader(PartitionId::META).map_or_default(convert::node_bytes),
         nodes: nodes(state, observed),
         tables: map.tables.len() as u64,
         partitions: map.partitions.len() as u64,
@@ -78,7 +78,7 @@ pub fn status(
         unhealthy_partitions: counts.unhealthy.iter().map(|partition| partition.0).collect(),
         active_moves: moves,
         balanced: balanced.is_some(),
-        idle_nodes: balanced.map(|plan| plan.idle_nodes.clone()).unwrap_or_default(),
+        idle_nodes: balanced.map_or_default(|plan| plan.idle_nodes.clone()),
         summary: String::new(),
         local: false,
         health: health::according_to_leader(state, observed, &problems).into(),
@@ -110,11 +110,7 @@ pub fn nodes(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<NodeStatu
             silence_ms: observed.reports.silence_ms(node.id, observed.now_ms),
             has_meta_replica: state.meta().replica_on(node.id).is_some(),
             settings_pending_restart: settings_report(observed, node.id).pending_restart,
-            version: observed
-                .reports
-                .last_report(node.id)
-                .map(|last| last.report.version.clone())
-                .unwrap_or_default(),
+            version: observed.reports.last_report(node.id).map_or_default(|last| last.report.version.clone()),
             entries_behind: behind.get(&node.id).copied().unwrap_or_default(),
             assigned_replicas: assigned.get(&node.id).copied().unwrap_or_default(),
         })
@@ -170,7 +166,7 @@ pub fn partitions(
         }
         Some(name) => {
             let known = state.map().table_named(name);
-            known.map(|table| state.map().partitions_of(table.id)).unwrap_or_default()
+            known.map_or_default(|table| state.map().partitions_of(table.id))
         }
     };
     wanted.sort_by_key(|partition| (partition.table, partition.buckets.first));
@@ -181,7 +177,7 @@ pub fn partitions(
             let named = state.map().tables.get(&partition.table);
             PartitionStatus {
                 entry: Some(convert::partition_entry(partition, groups.leader(partition.id))),
-                table_name: named.map(|table| table.name.to_string()).unwrap_or_default(),
+                table_name: named.map_or_default(|table| table.name.to_string()),
                 approximate_bytes: group.map_or(0, |group| group.approximate_bytes),
                 applied_index: group.map_or(0, |group| group.applied_index),
                 expired_keys: group.map_or(0, |group| group.expired_keys),
@@ -210,14 +206,13 @@ pub fn indexes(state: &MetaState, observed: &ObservedReports<'_>, table: &TableN
     let of_one = |index: IndexSettings| {
         let mut status = IndexStatus { state: State::Ready.into(), ..IndexStatus::default() };
         for partition in &partitions {
-            let reports =
-                groups.group(partition.id).map(|group| group.indexes.as_slice()).unwrap_or_default();
+            let reports = groups.group(partition.id).map_or_default(|group| group.indexes.as_slice());
             let report = reports.iter().find(|report| report.index == index.id);
             status.percent += report.map_or(0, |report| report.percent);
             match report.map_or(State::Building, IndexReport::state) {
                 State::Failed if status.state() != State::Failed => {
                     status.state = State::Failed.into();
-                    status.failure = report.map(|report| report.failure.clone()).unwrap_or_default();
+                    status.failure = report.map_or_default(|report| report.failure.clone());
                 }
                 State::Building if status.state() == State::Ready => status.state = State::Building.into(),
                 _ => {}
@@ -338,7 +333,7 @@ fn summary(state: &MetaState, status: &StatusResponse, blocked_partitions: u64) 
             return format!("{text}; {holds}.");
         }
         let mut letters = text.chars();
-        let first = letters.next().map(|letter| letter.to_uppercase().to_string()).unwrap_or_default();
+        let first = letters.next().map_or_default(|letter| letter.to_uppercase().to_string());
         format!("{first}{}; {holds}.", letters.as_str())
     }
 }

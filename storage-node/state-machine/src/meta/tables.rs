@@ -343,8 +343,7 @@ fn check_existing_table(
         return Ok(CommandOutcome::already(Outcome::Table(entry)));
     }
     let difference = differs
-        .map(|(what, wanted, actual)| format!(", with {actual} {what} instead of {wanted}"))
-        .unwrap_or_default();
+        .map_or_default(|(what, wanted, actual)| format!(", with {actual} {what} instead of {wanted}"));
     Err(Rejection::TableExists { name, difference })
 }
 

@@ -125,7 +125,7 @@ impl Indexes {
         settings: Option<&TableSettings>,
         state: &dyn StateView,
     ) -> StateResult<Self> {
-        let declared = settings.map(|settings| Definition::all(&settings.indexes)).unwrap_or_default();
+        let declared = settings.map_or_default(|settings| Definition::all(&settings.indexes));
         let mut kept = Vec::with_capacity(declared.len());
         for definition in declared {
             let record = read_record(group, definition.id, state)?.unwrap_or_default();

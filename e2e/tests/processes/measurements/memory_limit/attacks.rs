@@ -286,11 +286,7 @@ pub fn redis(user: &User, commands: &str) -> Input {
 }
 
 fn call(method: &'static str, user: Option<&User>, data: Vec<u8>) -> Input {
-    Input::Call {
-        method,
-        authorization: user.map(User::authorization).unwrap_or_default(),
-        data: data.into(),
-    }
+    Input::Call { method, authorization: user.map_or_default(User::authorization), data: data.into() }
 }
 
 pub fn unary(method: &'static str, user: &User, request: &impl Message) -> Input {

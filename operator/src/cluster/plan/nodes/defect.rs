@@ -91,7 +91,7 @@ pub fn unrepaired(roster: &Roster<'_>) -> Option<Problem> {
             Problem::blocked(format!(
                 "{failure}, like the {MAX_FAILED_PREDECESSORS} nodes before it, so it is not replaced: {}; its \
                  logs show whether it reaches DNS and the other nodes; to replace it anyway, delete claim {}",
-                observed.pod(seat).map(Pod::failure).unwrap_or_default(),
+                observed.pod(seat).map_or_default(Pod::failure),
                 intent.claim_name(seat)
             ))
         } else {

@@ -42,7 +42,7 @@ pub fn restored(facts: Facts<'_>) -> Option<Finding> {
         Restore::Due(_) => (Reason::Restoring, "the restore starts".to_owned()),
         Restore::Running(job) => {
             let source = job.job.as_ref().and_then(|job| job.source.as_ref());
-            let backup = source.map(|source| source.backup.as_str()).unwrap_or_default();
+            let backup = source.map_or_default(|source| source.backup.as_str());
             let problem = match job.problem.as_str() {
                 "" => String::new(),
                 problem => format!("; {problem}"),

@@ -189,32 +189,33 @@ macro_rules! problems {
 
 problems!(
     /// Problems of reading a key.
-    ReadProblems, COMMON_PROBLEMS,
-    &[
-        Kind::Of(Reason::NoSuchKey), Kind::Of(Reason::ConditionNotMet), Kind::Of(Reason::NotJson)
-    ]
+    ReadProblems,
+    COMMON_PROBLEMS,
+    &[Kind::Of(Reason::NoSuchKey), Kind::Of(Reason::ConditionNotMet), Kind::Of(Reason::NotJson)]
 );
 problems!(
     /// Problems of a scan.
-    RangeProblems, COMMON_PROBLEMS,
-    &[
-        Kind::Of(Reason::BadCursor), Kind::Of(Reason::SnapshotExpired)
-    ]
+    RangeProblems,
+    COMMON_PROBLEMS,
+    &[Kind::Of(Reason::BadCursor), Kind::Of(Reason::SnapshotExpired)]
 );
 problems!(
     /// Problems of reading indexes, and of queries.
-    QueryProblems, COMMON_PROBLEMS,
+    QueryProblems,
+    COMMON_PROBLEMS,
     &[
-        Kind::Of(Reason::BadCursor), Kind::Of(Reason::SnapshotExpired), Kind::Of(Reason::UnknownIndex),
+        Kind::Of(Reason::BadCursor),
+        Kind::Of(Reason::SnapshotExpired),
+        Kind::Of(Reason::UnknownIndex),
         Kind::Of(Reason::IndexNotReady)
     ]
 );
 problems!(
     /// Problems of creating or dropping an index.
-    IndexChangeProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
-    &[
-        Kind::Of(Reason::UnknownIndex), Kind::Of(Reason::FailedPrecondition), Kind::Of(Reason::OutcomeUnknown)
-    ]
+    IndexChangeProblems,
+    COMMON_PROBLEMS,
+    BODY_PROBLEMS,
+    &[Kind::Of(Reason::UnknownIndex), Kind::Of(Reason::FailedPrecondition), Kind::Of(Reason::OutcomeUnknown)]
 );
 problems!(
     WatchProblems,
@@ -228,21 +229,37 @@ problems!(
 );
 problems!(
     /// Problems of writing a key.
-    WriteProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
+    WriteProblems,
+    COMMON_PROBLEMS,
+    BODY_PROBLEMS,
     &[
-        Kind::Of(Reason::NoSuchKey), Kind::Of(Reason::ConditionNotMet), Kind::Of(Reason::ViolatesConstraint),
-        Kind::Of(Reason::SequenceReused), Kind::Of(Reason::UniqueViolation), Kind::Of(Reason::OutcomeUnknown)
+        Kind::Of(Reason::NoSuchKey),
+        Kind::Of(Reason::ConditionNotMet),
+        Kind::Of(Reason::ViolatesConstraint),
+        Kind::Of(Reason::SequenceReused),
+        Kind::Of(Reason::UniqueViolation),
+        Kind::Of(Reason::OutcomeUnknown)
     ]
 );
 problems!(
     /// Problems of patching a key.
-    PatchProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
+    PatchProblems,
+    COMMON_PROBLEMS,
+    BODY_PROBLEMS,
     &[
-        Kind::Of(Reason::NoSuchKey), Kind::Of(Reason::ConditionNotMet), Kind::Of(Reason::NotJson),
-        Kind::Of(Reason::WrongType), Kind::Of(Reason::NoSuchPath), Kind::Of(Reason::PatchTestFailed),
-        Kind::Of(Reason::PatchTooExpensive), Kind::Of(Reason::ResultTooLarge),
-        Kind::Of(Reason::ResultTooDeep), Kind::Of(Reason::ViolatesConstraint),
-        Kind::Of(Reason::SequenceReused), Kind::Of(Reason::UniqueViolation), Kind::Of(Reason::OutcomeUnknown)
+        Kind::Of(Reason::NoSuchKey),
+        Kind::Of(Reason::ConditionNotMet),
+        Kind::Of(Reason::NotJson),
+        Kind::Of(Reason::WrongType),
+        Kind::Of(Reason::NoSuchPath),
+        Kind::Of(Reason::PatchTestFailed),
+        Kind::Of(Reason::PatchTooExpensive),
+        Kind::Of(Reason::ResultTooLarge),
+        Kind::Of(Reason::ResultTooDeep),
+        Kind::Of(Reason::ViolatesConstraint),
+        Kind::Of(Reason::SequenceReused),
+        Kind::Of(Reason::UniqueViolation),
+        Kind::Of(Reason::OutcomeUnknown)
     ]
 );
 problems!(
@@ -271,21 +288,27 @@ problems!(
 );
 problems!(
     /// Problems of reading the state of tables or of the cluster.
-    ClusterReadProblems, COMMON_PROBLEMS
+    ClusterReadProblems,
+    COMMON_PROBLEMS
 );
 problems!(
     /// Problems of logging in and out.
-    SessionProblems, COMMON_PROBLEMS,
-    &[
-        Kind::OriginNotAllowed
-    ]
+    SessionProblems,
+    COMMON_PROBLEMS,
+    &[Kind::OriginNotAllowed]
 );
 problems!(
     /// Problems of changing tables or the cluster.
-    ClusterChangeProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
+    ClusterChangeProblems,
+    COMMON_PROBLEMS,
+    BODY_PROBLEMS,
     &[
-        Kind::Of(Reason::AlreadyExists), Kind::Of(Reason::FailedPrecondition), Kind::Of(Reason::Conflict),
-        Kind::Of(Reason::NoRoomForReplicas), Kind::Of(Reason::TableNotReady), Kind::Of(Reason::OutcomeUnknown)
+        Kind::Of(Reason::AlreadyExists),
+        Kind::Of(Reason::FailedPrecondition),
+        Kind::Of(Reason::Conflict),
+        Kind::Of(Reason::NoRoomForReplicas),
+        Kind::Of(Reason::TableNotReady),
+        Kind::Of(Reason::OutcomeUnknown)
     ]
 );
 

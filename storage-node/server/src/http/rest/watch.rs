@@ -251,7 +251,7 @@ fn change_view(event: &Event, values: bool) -> ChangeView {
 
 /// Encodes an event in one buffer of the right size. A growing one would copy a large value several times.
 fn sse_event(name: &str, id: Option<Bytes>, data: &impl Serialize) -> Bytes {
-    let id = id.map(|id| format!("id: {}\n", BASE64_URL.encode(id))).unwrap_or_default();
+    let id = id.map_or_default(|id| format!("id: {}\n", BASE64_URL.encode(id)));
     let mut event = format!("event: {name}\n{id}data: ").into_bytes();
     let start = event.len();
     let mut length = Length(0);

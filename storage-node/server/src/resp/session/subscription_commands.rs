@@ -170,7 +170,7 @@ impl Session {
         }
         // Publishers have counted this client as a receiver of these, and it expects none after the
         // confirmation.
-        let queued = self.subscriptions.queue().map(MessageQueue::take_all).unwrap_or_default();
+        let queued = self.subscriptions.queue().map_or_default(MessageQueue::take_all);
         if self.subscriptions.has_gap() {
             self.closing = true;
             return Ok(Reply::Each(Vec::new()));

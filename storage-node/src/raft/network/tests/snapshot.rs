@@ -171,7 +171,7 @@ async fn a_broken_transfer_continues_after_the_complete_files() {
     let option = RPCOption::new(Duration::from_secs(1));
     network.full_snapshot(Vote::new_committed(1, 1), snapshot, std::future::pending(), option).await.unwrap();
 
-    assert!(*recorder.installed.lock() == [expected]);
+    assert_eq!(*recorder.installed.lock(), [expected]);
     let sent_files = sender.peers.counters().read().snapshot_bytes_sent as usize / FILE_BYTES;
     assert!((FILES..FILES + 20).contains(&sent_files), "{sent_files} files were sent");
     assert!(

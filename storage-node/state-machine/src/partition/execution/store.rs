@@ -104,7 +104,7 @@ impl<'a> PartitionStore<'a> {
 
     /// The size of the changes so far.
     pub fn effect_size(&self) -> EffectSize {
-        self.draft().map(|draft| draft.unit_size).unwrap_or_default()
+        self.draft().map_or_default(|draft| draft.unit_size)
     }
 
     /// Counts the replies of a write, which stay in memory until its entry is applied.

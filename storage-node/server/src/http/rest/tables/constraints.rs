@@ -27,7 +27,7 @@ impl ConstraintInput {
             (Some(AllowedValues::Json), _) | (None, Some(_)) => Constraint::JsonOnly,
             (Some(AllowedValues::Any) | None, _) => Constraint::Any,
         };
-        let schema = self.schema.map(|schema| schema.get().to_owned()).unwrap_or_default();
+        let schema = self.schema.map_or_default(|schema| schema.get().to_owned());
         ValueSettings { constraint: constraint.into(), schema: schema.into() }
     }
 }

@@ -26,7 +26,7 @@ impl Leader {
         self.evaluator.reset();
         let response =
             entry.responses.remove(0).unwrap().into_outcome().map_err(|failure| failure.reason())?;
-        Ok(response.execute().map(text).unwrap_or_default())
+        Ok(response.execute().map_or_default(text))
     }
 
     fn increment(&mut self, retry: Retry) -> Result<String, Reason> {

@@ -35,7 +35,7 @@ fn since(it: &Fixture, after: u64, most: usize) -> Result<(Vec<String>, u64), u6
 fn described(change: &StoredChange) -> String {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let was = |before: &Option<crate::item::StoredItem>| {
-        before.as_ref().map(|item| format!(" was {}", text(&item.value))).unwrap_or_default()
+        before.as_ref().map_or_default(|item| format!(" was {}", text(&item.value)))
     };
     let what = match &change.kind {
         ChangeKind::Put { key, item, before, .. } => {
