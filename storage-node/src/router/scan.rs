@@ -9,7 +9,8 @@ use proto::internal::read_snapshot_ref::Action;
 use proto::internal::{IndexHit, IndexPage, IndexPosition, ScanPage, ScanPageRequest};
 use proto::v1::{Failure, ScanRequest};
 use state_machine::access::common_prefix;
-use state_machine::partition::read::{count_items, estimate_items, scan_page};
+use state_machine::partition::count::{count_items, estimate_items};
+use state_machine::partition::read::scan_page;
 use state_machine::partition::selection::Selection;
 use tokio::time::Instant;
 

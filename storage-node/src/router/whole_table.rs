@@ -33,7 +33,7 @@ const MAX_SAMPLE_BYTES: u64 = 16 << 20;
 pub enum Counting {
     /// All of them, in one read snapshot.
     Exact,
-    /// A large partition is estimated from its first items.
+    /// A large partition is estimated from samples.
     Estimate { stale: bool },
 }
 

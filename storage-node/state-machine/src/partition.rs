@@ -10,6 +10,7 @@
 //! [`state`].
 
 pub mod command_result;
+pub mod count;
 pub mod descriptor;
 mod effects;
 pub mod execution;

@@ -1,6 +1,6 @@
 //! The numbers of keys for `INFO keyspace`.
 //!
-//! A large partition is estimated from its first items. That still reads megabytes, and many clients send INFO when
+//! A large partition is estimated from samples. That still reads megabytes, and many clients send INFO when
 //! they connect. So callers share a count, and that of a large table is reused for a while.
 
 use std::collections::BTreeMap;

@@ -13,8 +13,8 @@ use state_machine::partition::execution::kind_of;
 use state_machine::partition::read::key_hash;
 use storage_node::router::AdmittedRead;
 use storage_node::router::key_scan::KeyScan;
-use storage_node::router::whole_table::Counting;
-use storage_node::router::whole_table::FromKey;
+use storage_node::router::read_snapshots::MAX_SNAPSHOT_TTL;
+use storage_node::router::whole_table::{Counting, FromKey};
 use storage_node::security::access::Action;
 
 use super::RespServer;
@@ -237,7 +237,8 @@ async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Fa
 
 /// DBSIZE: the number of items in the table; in cluster mode, of those that this node leads.
 pub async fn count(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
-    let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
+    // A count of many gibibytes takes minutes. It may last as long as its read snapshot.
+    let context = server.operations.context(MAX_SNAPSHOT_TTL);
     let count = async {
         let member = server.operations.member()?;
         member.router.count(&context, table, server.redirects(), Counting::Exact).await

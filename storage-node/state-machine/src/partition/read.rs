@@ -4,11 +4,10 @@ use bytes::Bytes;
 use proto::internal::{ScanPage, ScanPageRequest};
 
 use super::descriptor::Descriptor;
-use super::layout::ItemOrder;
 use super::ordered_keys::OrderedKeys;
 use super::overlay::{damaged, read_item};
 use super::selection::Selection;
-use crate::engine::{PinnedState, StateResult, StateView};
+use crate::engine::{StateResult, StateView};
 use crate::item::{self, StoredItem};
 use crate::keys::{self, KeyRange};
 
@@ -131,81 +130,6 @@ pub fn scan_page(
     Ok(page)
 }
 
-/// Counts the partition's items that have not expired, from a position on. The limits are numbers of items and of
-/// bytes; 0: no limit. If there are more items, `last_examined_key` is the next position.
-pub fn count_items(
-    state: &dyn StateView,
-    descriptor: &Descriptor,
-    position: &Bytes,
-    (max_items, max_bytes): (u64, u64),
-    clock_ms: u64,
-) -> StateResult<ScanPage> {
-    let mut page = ScanPage::default();
-    let mut bytes = 0;
-    for range in item_ranges(descriptor).filter_map(|range| range.starting_at(position)) {
-        let mut items = state.iterate_uncached(&range)?;
-        while let Some((record, value)) = items.current() {
-            let key = keys::user_key(record);
-            let (_, expires_at_ms) =
-                StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;
-            if !item::is_due(expires_at_ms, clock_ms) && descriptor.includes(key) {
-                if (max_items > 0 && page.count >= max_items) || (max_bytes > 0 && bytes >= max_bytes) {
-                    let last_examined_key = Bytes::copy_from_slice(record);
-                    return Ok(ScanPage { more: true, last_examined_key, ..page });
-                }
-                page.count += 1;
-                page.expiring_count += u64::from(expires_at_ms > 0);
-                page.deadline_sum_ms += expires_at_ms as f64;
-            }
-            bytes += (record.len() + value.len()) as u64;
-            items.advance()?;
-        }
-    }
-    Ok(page)
-}
-
-/// Counts the first items, and estimates the others by the sizes of their files. Then `more` is set.
-pub fn estimate_items(
-    state: &dyn PinnedState,
-    descriptor: &Descriptor,
-    limits: (u64, u64),
-    clock_ms: u64,
-) -> StateResult<ScanPage> {
-    let all: Vec<_> = item_ranges(descriptor).collect();
-    let mut position = Bytes::new();
-    let mut counted = ScanPage::default();
-    loop {
-        let page = count_items(state, descriptor, &position, limits, clock_ms)?;
-        counted.count += page.count;
-        counted.expiring_count += page.expiring_count;
-        counted.deadline_sum_ms += page.deadline_sum_ms;
-        position = page.last_examined_key;
-        if !page.more {
-            return Ok(counted);
-        }
-        let begun = all.iter().filter(|range| range.start <= position).cloned();
-        let read: Vec<_> =
-            begun.map(|range| KeyRange { end: range.end.min(position.clone()), ..range }).collect();
-        let (part, whole) = match state.approximate_bytes(&read) {
-            // Keys are spread over the buckets by their hash.
-            0 if descriptor.layout.is(ItemOrder::ByBucket) => (read.len() as u64, all.len() as u64),
-            // These items are in the memtables, so there are few of them.
-            0 => continue,
-            bytes => (bytes, state.approximate_bytes(&all)),
-        };
-        let scaled = |count: u64| count.saturating_mul(whole.max(part)) / part;
-        let expiring_count = scaled(counted.expiring_count);
-        let mean_deadline_ms = counted.deadline_sum_ms / counted.expiring_count.max(1) as f64;
-        return Ok(ScanPage {
-            count: scaled(counted.count),
-            expiring_count,
-            deadline_sum_ms: mean_deadline_ms * expiring_count as f64,
-            more: true,
-            ..ScanPage::default()
-        });
-    }
-}
-
 /// The ranges of the database that have the items.
 pub fn item_ranges(descriptor: &Descriptor) -> impl Iterator<Item = KeyRange> {
     descriptor.item_places().iter().map(|bucket| keys::items_of(descriptor.table, bucket))
@@ -242,47 +166,4 @@ fn after_hash(
         bytes += SEARCHED_ITEM_BYTES + record.len() + value.len();
     }
     Ok(request.start.clone())
-}
-
-#[cfg(test)]
-mod tests {
-    use placement::{Bucket, BucketCount, BucketRange, TableId};
-
-    use super::*;
-    use crate::engine::{Changes, StateEngine};
-    use crate::memory::MemoryState;
-
-    #[test]
-    fn items_are_counted_up_to_a_limit_and_estimated_above_it() {
-        const ITEMS: u64 = 8_000;
-        let descriptor = Descriptor::new(
-            TableId(1),
-            BucketCount::DEFAULT,
-            BucketRange { first: Bucket(8), last: Bucket(15) },
-        );
-        let state = MemoryState::new();
-        let mut changes = Changes::default();
-        for number in 0..ITEMS + 10 {
-            let expires_at_ms = if number < ITEMS { 0 } else { 5 };
-            let item = StoredItem {
-                version: number,
-                expires_at_ms,
-                content: proto::v1::ContentKind::default(),
-                value: Bytes::from_static(b"value"),
-            };
-            let bucket = Bucket(8 + (number % 8) as u16);
-            changes.put(keys::item(descriptor.table, bucket, &number.to_be_bytes()), item.encode());
-        }
-        state.write(changes).unwrap();
-        let count = |limits| {
-            let page = estimate_items(&*state.pin(), &descriptor, limits, 5).unwrap();
-            (page.count, page.more)
-        };
-        assert_eq!(count((0, 0)), (ITEMS, false), "without the expired items");
-        assert_eq!(count((ITEMS, 0)), (ITEMS, false));
-        for limits in [(ITEMS - 1, 0), (ITEMS / 3, 0), (10, 0), (0, 10_000)] {
-            let (estimate, more) = count(limits);
-            assert!(more && estimate.abs_diff(ITEMS) < ITEMS / 20, "{estimate} with {limits:?}");
-        }
-    }
 }

@@ -12,8 +12,9 @@ use proto::v1::{HistorySettings, IndexType};
 
 use super::*;
 use crate::partition::ItemOrder;
+use crate::partition::count::count_items;
 use crate::partition::expiry::is_exact;
-use crate::partition::read::{count_items, scan_page};
+use crate::partition::read::scan_page;
 
 /// `$` is a key, `#` a number, and `%` a long word with that number.
 const COMMANDS: &[&str] = &[
