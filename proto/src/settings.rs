@@ -215,7 +215,7 @@ macro_rules! settings {
                 /// The sampling ratio from 0 to 1, for operations whose caller sends no trace context. For the
                 /// others, the caller decides.
                 Restart otlp_sampling_ratio: Ratio = "0.01";
-                /// The number of worker threads. 0: one for each core.
+                /// The number of worker threads. 0: one for each core, up to one for each 64 MiB of memory.
                 Restart worker_threads: u16 = "0";
                 /// How long the node serves clients after SIGTERM while `/readyz` already fails, so that load
                 /// balancers stop sending connections to it. Set it if a load balancer checks `/readyz`, to at

@@ -35,6 +35,8 @@ const FENCED_VARIABLE: &str = "TRILITH_FENCED";
 /// Idle threads for blocking work take turns, and each keeps about 1 MiB. With tokio's default of ten
 /// seconds, a few operations a second keep all threads of the largest burst alive.
 const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
+/// A worker can hold the largest value twice before it knows its size, and no pool counts that.
+const MEMORY_BYTES_PER_WORKER: usize = 64 << 20;
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
@@ -78,12 +80,20 @@ fn start() -> anyhow::Result<()> {
     // all tasks that were ready before it, and one frame or one sync serves them all.
     runtime.disable_lifo_slot();
     runtime.thread_keep_alive(IDLE_THREAD_TIMEOUT);
-    if config.worker_threads > 0 {
-        runtime.worker_threads(config.worker_threads.into());
-    }
+    runtime.worker_threads(match config.worker_threads {
+        0 => {
+            default_worker_threads(std::thread::available_parallelism().map_or(1, usize::from), config.memory)
+        }
+        count => count.into(),
+    });
     let startup_settings = StartupSettings { node_settings, cached, levels };
     let runtime = runtime.enable_all().build().context("cannot start the runtime")?;
     runtime.block_on(serve(config, startup_settings, create))
+}
+
+/// A pod without a CPU limit sees all cores of its machine, however little memory it has.
+fn default_worker_threads(cores: usize, memory_bytes: Option<usize>) -> usize {
+    memory_bytes.map_or(cores, |bytes| (bytes / MEMORY_BYTES_PER_WORKER).clamp(1, cores))
 }
 
 fn purge_regularly() {
