@@ -182,9 +182,10 @@ base_files() {
     command -v dpkg-query >/dev/null || fail "without Docker the base image is made from Debian's packages, so this needs Debian"
     for package in libc6 libgcc-s1 libstdc++6; do
         dpkg-query --listfiles "$package"
-    done | grep -E '\.so(\.[0-9.]+)?$' | grep -v -E '/(gconv|audit|gdb)/' | while read -r file; do
+    done | grep -E '\.so(\.[0-9]+)?$' | grep -v -E '/(gconv|audit|gdb)/' | while read -r file; do
         install -d "$folder/$(dirname "$file")"
-        cp --no-dereference --preserve=mode,links "$file" "$folder/$file"
+        # With a newer compiler, a link may lead to a library outside of its package.
+        cp --dereference --preserve=mode "$file" "$folder/$file"
     done
     # Newer Debian versions list all files below /usr, but programs expect their loader in /lib or
     # /lib64.
