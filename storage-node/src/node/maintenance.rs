@@ -276,14 +276,21 @@ pub async fn tune_state(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
 }
 
 /// Finds large values that were overwritten or deleted, so that their space can be freed.
-pub async fn find_garbage(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
+pub async fn find_garbage(files: Arc<dyn StateFiles>, groups: Arc<Groups>, disk: Arc<DiskMonitor>) {
     let mut pause = GARBAGE_SEARCH_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
         let files = Arc::clone(&files);
         let began = clock::now();
         if disk.has_room_for_file() {
-            threads::blocking(move || files.find_garbage()).await;
+            let has_erased_state = groups.take_erased_state();
+            threads::blocking(move || {
+                if has_erased_state {
+                    files.limit_present_garbage();
+                }
+                files.find_garbage();
+            })
+            .await;
         }
         pause = GARBAGE_SEARCH_INTERVAL.max(began.elapsed() * GARBAGE_SEARCH_PAUSE_FACTOR);
     }

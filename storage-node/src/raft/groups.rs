@@ -128,6 +128,7 @@ pub struct Groups {
     /// The replicas that do not run because of damage.
     stopped: Mutex<BTreeMap<PartitionId, StoppedReplica>>,
     ownership: Ownership,
+    has_erased_state: AtomicBool,
     /// The revision of the map that each replica was created from.
     created_from: Mutex<HashMap<ReplicaId, Revision>>,
     /// Groups that this node may have to initialize, and since when.
@@ -177,6 +178,7 @@ impl Groups {
             running: RwLock::default(),
             stopped: Mutex::default(),
             ownership: Ownership::default(),
+            has_erased_state: AtomicBool::new(false),
             created_from: Mutex::default(),
             uninitialized: Mutex::default(),
             split_children: Arc::new(SplitChildren::new(adopt)),

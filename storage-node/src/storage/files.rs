@@ -55,6 +55,10 @@ pub trait StateFiles: Send + Sync {
     /// Finds large values that were overwritten or deleted, by a compaction of their keys.
     fn find_garbage(&self) {}
 
+    /// Lets the present blob files keep only little garbage. A removed replica leaves some in each of them, and no
+    /// overwrites may follow that would make their collection cheaper.
+    fn limit_present_garbage(&self) {}
+
     /// The space that the running compactions will free when they end. It does not wait for the disk.
     fn compaction_bytes(&self) -> u64 {
         0

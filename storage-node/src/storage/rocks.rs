@@ -75,8 +75,7 @@ pub struct RocksState {
     level0: Mutex<Level0>,
     flushes: FlushQueue,
     urgent_flushes: FlushQueue,
-    /// The fraction of the blob files that compactions rewrite.
-    blob_cutoff: Mutex<f64>,
+    blob_collection: Mutex<blobs::GarbageCollection>,
 }
 
 impl RocksState {
@@ -110,7 +109,7 @@ impl RocksState {
             level0: Mutex::new(Level0::new(chosen.level0_limits())),
             flushes: FlushQueue::default(),
             urgent_flushes: FlushQueue::default(),
-            blob_cutoff: Mutex::new(0.0),
+            blob_collection: Mutex::default(),
             errors: Arc::clone(&errors),
             shared: Shared::new(errors, options, &chosen, export_file_bytes),
         };

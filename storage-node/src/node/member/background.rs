@@ -95,7 +95,9 @@ impl Member {
         node.disk.allow_compactions(&files);
         self.tasks
             .spawn("state options", maintenance::tune_state(Arc::clone(&files), Arc::clone(&node.disk)));
-        self.tasks.spawn("blob files", maintenance::find_garbage(Arc::clone(&files), Arc::clone(&node.disk)));
+        let search =
+            maintenance::find_garbage(Arc::clone(&files), Arc::clone(&self.groups), Arc::clone(&node.disk));
+        self.tasks.spawn("blob files", search);
         let opener = Arc::clone(node);
         let repair = Repair {
             node: self.node,

@@ -1,6 +1,7 @@
 //! Destroys replicas, and deletes their state and their log.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use state_machine::engine::{Changes, StateError};
 use state_machine::group_state::Bootstrap;
@@ -95,6 +96,12 @@ impl Groups {
             engine.flush()
         })
         .await?;
+        self.has_erased_state.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Whether the state of a replica was deleted since the last call.
+    pub fn take_erased_state(&self) -> bool {
+        self.has_erased_state.swap(false, Ordering::Relaxed)
     }
 }

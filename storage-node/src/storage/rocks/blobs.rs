@@ -16,12 +16,20 @@ use super::RocksState;
 /// Garbage is collected above this part of the blob files. With overwrites at random, each value is then written
 /// 1.7 times.
 const MAX_GARBAGE_DIVISOR: u64 = 3;
-/// On a full disk, it is collected down to this part.
+/// On a full disk, and after the removal of a replica, it is collected down to this part.
 const MIN_GARBAGE_DIVISOR: u64 = 20;
 /// One in this many blob files is rewritten together. The old files stay until all keys point to new ones.
 const COLLECTED_FILES_DIVISOR: u64 = 16;
 /// The keys of a table are compacted for its garbage only if its blobs take this many times their space.
 const MIN_BLOBS_PER_KEY_BYTE: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct GarbageCollection {
+    /// The fraction of the blob files that compactions rewrite.
+    cutoff: f64,
+    /// The lower limit on garbage applies until the files up to this number are gone.
+    pub strict_up_to: Option<u64>,
+}
 
 /// The bytes in blob files by key, as the SST files have recorded them.
 #[derive(Debug, Default)]
@@ -88,15 +96,23 @@ impl RocksState {
         let [files, bytes, garbage] =
             ["rocksdb.num-blob-files", "rocksdb.live-blob-file-size", "rocksdb.live-blob-file-garbage-size"]
                 .map(|name| self.property(name));
-        let allowed = (spare_bytes / 2).clamp(bytes / MIN_GARBAGE_DIVISOR, bytes / MAX_GARBAGE_DIVISOR);
+        let least = bytes / MIN_GARBAGE_DIVISOR;
+        let mut collection = self.blob_collection.lock();
+        if garbage > least {
+            let is_live = |last| blob_files::list(&self.db).iter().any(|(number, _)| *number <= last);
+            collection.strict_up_to.take_if(|last| !is_live(*last));
+        }
+        let allowed = match collection.strict_up_to {
+            Some(_) => least,
+            None => (spare_bytes / 2).clamp(least, bytes / MAX_GARBAGE_DIVISOR),
+        };
         // RocksDB rounds the number of files down, and at least one is needed.
         let divisor = (1_u64 << files.max(1).ilog2()).min(COLLECTED_FILES_DIVISOR);
         let cutoff = if garbage > allowed { 1.0 / divisor as f64 } else { 0.0 };
-        let mut current = self.blob_cutoff.lock();
-        if cutoff.total_cmp(&current).is_ne() {
+        if cutoff.total_cmp(&collection.cutoff).is_ne() {
             let option = [("blob_garbage_collection_age_cutoff", &*cutoff.to_string())];
             self.db.set_options(&option).map_err(self.failed("rejects an option"))?;
-            *current = cutoff;
+            collection.cutoff = cutoff;
         }
         Ok(())
     }

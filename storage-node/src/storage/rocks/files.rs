@@ -128,6 +128,11 @@ impl StateFiles for RocksState {
         self.compact_keys_of_blobs();
     }
 
+    fn limit_present_garbage(&self) {
+        let numbers = blob_files::list(&self.db).into_iter().map(|(number, _)| number);
+        self.blob_collection.lock().strict_up_to = numbers.max();
+    }
+
     /// Their new files replace old ones of at least the same size. Old files that an iterator keeps do not count.
     fn compaction_bytes(&self) -> u64 {
         if self.property("rocksdb.num-running-compactions") == 0 {

@@ -40,6 +40,27 @@ fn write(state: &RocksState, bucket: u16, numbers: impl Iterator<Item = usize>, 
     state.flush().unwrap();
 }
 
+fn collect_down_to(state: &RocksState, spare_bytes: u64, bytes: u64) {
+    state.find_garbage();
+    for _ in 0..6_000 {
+        state.tune(spare_bytes).unwrap();
+        if state.file_bytes() < bytes {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    panic!("the files still have {} bytes", state.file_bytes());
+}
+
+/// Whether a compaction on an empty disk rewrites a blob file.
+fn is_rewritten(state: &RocksState) -> bool {
+    let files = blob_files::list(&state.db);
+    state.find_garbage();
+    state.tune(u64::MAX).unwrap();
+    state.compact();
+    blob_files::list(&state.db) != files
+}
+
 #[test]
 fn the_size_of_a_bucket_counts_its_own_blobs() {
     let folder = TempDir::new().unwrap();
@@ -64,32 +85,34 @@ fn the_size_of_a_bucket_counts_its_own_blobs() {
 fn blob_files_are_rewritten_only_while_they_have_much_garbage() {
     let folder = TempDir::new().unwrap();
     let state = open(&folder, &RocksStateOptions::default());
-    let collect_down_to = |spare_bytes, bytes: u64| {
-        state.find_garbage();
-        for _ in 0..6_000 {
-            state.tune(spare_bytes).unwrap();
-            if state.file_bytes() < bytes {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        panic!("the files still have {} bytes", state.file_bytes());
-    };
     (0..4).for_each(|file| write(&state, 0, file * 100..(file + 1) * 100, 10_000));
     write(&state, 0, (0..400).step_by(4), 10_000);
-    let files = blob_files::list(&state.db);
-    state.find_garbage();
-    state.tune(u64::MAX).unwrap();
-    state.compact();
-    assert_eq!(blob_files::list(&state.db), files, "a fifth of garbage stays");
+    assert!(!is_rewritten(&state), "a fifth of garbage stays");
     // The disk is full.
-    collect_down_to(0, 4_400_000);
+    collect_down_to(&state, 0, 4_400_000);
 
     let mut changes = Changes::default();
     (0..400).filter(|number| number % 10 > 0).for_each(|number| changes.delete(key(0, number)));
     state.write(changes).unwrap();
-    collect_down_to(u64::MAX, 700_000);
+    collect_down_to(&state, u64::MAX, 700_000);
     assert!((0..400).all(|number| state.get(&key(0, number)).unwrap().is_some() == (number % 10 == 0)));
+}
+
+#[test]
+fn the_garbage_of_a_removed_replica_is_collected_once() {
+    let folder = TempDir::new().unwrap();
+    let state = open(&folder, &RocksStateOptions::default());
+    write(&state, 0, 0..400, 10_000);
+    let mut changes = Changes::default();
+    changes.delete_range(KeyRange { start: key(0, 0), end: key(0, 100) });
+    state.write(changes).unwrap();
+    assert!(!is_rewritten(&state));
+    state.limit_present_garbage();
+    collect_down_to(&state, u64::MAX, 3_200_000);
+
+    state.tune(u64::MAX).unwrap();
+    write(&state, 0, 100..175, 10_000);
+    assert!(!is_rewritten(&state), "the garbage of later overwrites stays");
 }
 
 #[test]
