@@ -16,8 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MOVES_TIMEOUT: Duration = TIMEOUT.saturating_mul(3);
 /// A partition is split above an eighth of it.
 const VOLUME_MIB: u64 = 2_048;
-const TABLE_MIB: u64 = 900;
-const MIN_PARTITIONS: usize = 4;
+const TABLE_MIB: u64 = 1_200;
+const MIN_PARTITIONS: usize = 8;
 /// The space that a node needs besides its share of the table: its log, and the overhead of its files.
 const OTHER_MIB: u64 = 150;
 const MAX_DIFFERENCE_PERCENT: u64 = 15;

@@ -26,7 +26,7 @@ const MEMORY_BYTES: u64 = 512 << 20;
 const VALUE_BYTES: usize = 1_000;
 /// The space of an item with its key, its index and its filter. The log and the file system come on top.
 const ITEM_BYTES: u64 = 1_050;
-const DATA_PERCENT: u64 = 66;
+const DATA_PERCENT: u64 = 62;
 const BATCH_KEYS: u64 = 200;
 /// Each of them writes and reads about 1,000 keys a second.
 const CLIENTS: u64 = 2;
