@@ -92,7 +92,7 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     let mut orders = samples::cluster("orders", 3);
     orders.spec.pools.first_mut().context("no pool")?.replicas = Some(0);
     let refused = stage.declare(&orders).await;
-    let why = refused.err().map(|error| format!("{error:#}")).unwrap_or_default();
+    let why = refused.err().map_or_default(|error| format!("{error:#}"));
     ensure!(
         why.contains("between 1 and 100 nodes"),
         "a cluster without nodes is accepted, or rejected with {why:?}"
