@@ -50,6 +50,9 @@ pub struct Options {
     keys: NonZeroU64,
     #[arg(long, default_value = "1000", value_parser = clap::value_parser!(u64).range(MIN_VALUE_BYTES..))]
     value_bytes: u64,
+    /// Load and delete the keys in their order, as an import or a scan would. That is faster than a random order.
+    #[arg(long)]
+    sorted: bool,
     /// The number of nodes of Trilith. Kvrocks always has one.
     #[arg(long, default_value = "1", value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
@@ -105,7 +108,11 @@ async fn run_steps(options: &Options, lines: &mut Vec<Vec<String>>) -> anyhow::R
         let nodes = if *system == System::Kvrocks { 1 } else { options.nodes.into() };
         let folder = options.folder_of(*system);
         let cluster = PodCluster::start(options.server(*system)?, limits.clone(), &folder, nodes).await?;
-        let data = Data { keys: options.keys.get(), value_bytes: options.value_bytes as usize };
+        let data = Data {
+            keys: options.keys.get(),
+            value_bytes: options.value_bytes as usize,
+            is_sorted: options.sorted,
+        };
         let clients = options.clients.get();
         subjects.push((system, Subject { cluster, data, clients, duration: options.duration }));
     }

@@ -1,6 +1,6 @@
 //! Generates the operations of a load. The seed is fixed, and the same for all systems.
 
-mod zipf;
+pub mod zipf;
 
 use std::collections::BTreeSet;
 

@@ -16,11 +16,17 @@ pub const MIN_VALUE_BYTES: u64 = (HEAD_BYTES + TEXT_START.len() + TEXT_END.len()
 pub struct Data {
     pub keys: u64,
     pub value_bytes: usize,
+    /// Whether the steps over all keys take them in their order.
+    pub is_sorted: bool,
 }
 
 /// A key has 21 bytes. Keys with consecutive numbers are far apart, so they arrive in a random order.
 pub fn key(number: u64) -> Vec<u8> {
-    format!("{KEY_PREFIX}{:016x}", SmallRng::seed_from_u64(number).next_u64()).into()
+    format!("{KEY_PREFIX}{:016x}", position_of(number)).into()
+}
+
+fn position_of(number: u64) -> u64 {
+    SmallRng::seed_from_u64(number).next_u64()
 }
 
 /// A key of another type that is stored beside this one.
@@ -31,6 +37,15 @@ pub fn neighbour(key: &[u8], name: &str) -> Vec<u8> {
 impl Data {
     pub fn random_key(self) -> Vec<u8> {
         key(rand::random_range(0..self.keys))
+    }
+
+    /// The numbers of all keys.
+    pub fn numbers(self) -> Vec<u64> {
+        let mut numbers = Vec::from_iter(0..self.keys);
+        if self.is_sorted {
+            numbers.sort_by_cached_key(|number| position_of(*number));
+        }
+        numbers
     }
 
     /// LZ4 cannot compress it.
@@ -56,8 +71,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_sorted_load_has_all_keys_in_their_order() {
+        let mut keys = Vec::from_iter((0..100).map(key));
+        keys.sort();
+        let numbers = Data { keys: 100, value_bytes: 100, is_sorted: true }.numbers();
+        assert_eq!(Vec::from_iter(numbers.into_iter().map(key)), keys);
+    }
+
+    #[test]
     fn a_value_is_json_of_the_exact_size_and_belongs_to_one_key() {
-        let data = Data { keys: 2, value_bytes: 101 };
+        let data = Data { keys: 2, value_bytes: 101, is_sorted: false };
         let value = data.value(&key(0)).unwrap();
         assert_eq!((key(0).len(), value.len()), (21, 101));
         assert!(serde_json::from_slice::<serde_json::Value>(&value).unwrap()["rank"].is_number());

@@ -14,6 +14,7 @@ use crate::client::grpc::{self, Security};
 use crate::client::redis::Client;
 use crate::cluster::PodCluster;
 use crate::load::{Measurement, measure, run_clients};
+use crate::workload::zipf::Zipf;
 
 const TABLE: &str = "default";
 /// The keys of a pipeline, an MGET, a batch or a scan.
@@ -21,6 +22,7 @@ const GROUP_KEYS: usize = 100;
 /// The clients that write all keys, and the size of the values in each of their pipelines.
 const LOADERS: usize = 8;
 const LOADED_PIPELINE_BYTES: usize = 64 << 10;
+const SPLIT_PARTITIONS: usize = 4;
 /// No key expires during a run, or before the next one.
 const TTL_SECONDS: &str = "10000000";
 /// A step fails if the volumes do not reach their state in this time.
@@ -54,11 +56,18 @@ pub enum Step {
     Batch,
     /// A gRPC scan of 100 items. It needs `load`.
     Scan,
+    /// The same, but a few start keys get most requests, as in YCSB.
+    ScanHot,
+    /// Split the table into four partitions. Its items are then sorted by bucket first.
+    Split,
     Dbsize,
     /// INFO keyspace.
     Info,
     /// Build an index.
     Index,
+    /// Only begin to build an index that no item belongs to. That reads much and writes nothing, which is the
+    /// worst case for a `kill`.
+    EmptyIndex,
     /// A backup to a folder outside of the volumes.
     Backup,
     /// Restore that backup as another table, and drop it.
@@ -87,8 +96,20 @@ pub struct Subject {
 
 impl Step {
     pub fn needs_trilith(self) -> bool {
-        use Step::{AddNodes, Backup, Batch, Dbsize, Index, Info, Restore, Scan};
-        matches!(self, Batch | Scan | Dbsize | Info | Index | Backup | Restore | AddNodes)
+        matches!(
+            self,
+            Self::Batch
+                | Self::Scan
+                | Self::ScanHot
+                | Self::Split
+                | Self::Dbsize
+                | Self::Info
+                | Self::Index
+                | Self::EmptyIndex
+                | Self::Backup
+                | Self::Restore
+                | Self::AddNodes
+        )
     }
 
     /// Returns what the clients saw, if the step has any.
@@ -134,7 +155,11 @@ impl Step {
             }
             Self::Hset => subject.write(|key| Ok(hset(key)), |new_fields| new_fields == b"0").await?,
             Self::Batch => subject.batches().await?,
-            Self::Scan => subject.scans().await?,
+            Self::Scan => subject.scans(|| data.random_key()).await?,
+            Self::ScanHot => {
+                let zipf = Zipf::new(data.keys);
+                subject.scans(|| key(zipf.rank(rand::random()))).await?
+            }
             _ => return self.run_once(subject).await.map(|()| None),
         };
         Ok(Some(load))
@@ -152,6 +177,18 @@ impl Step {
                     let table = cluster.administer("table describe default").await?;
                     ensure!(table["indexes"][0]["state"] != "failed", "the build of the index has failed");
                     Ok(table["indexes"][0]["state"] == "ready")
+                })
+                .await
+            }
+            Self::EmptyIndex => {
+                cluster.administer("table alter default --index=empty=$.absent:number,sparse").await.map(drop)
+            }
+            Self::Split => {
+                let limits = format!("--partitions={SPLIT_PARTITIONS} --max-partitions={SPLIT_PARTITIONS}");
+                cluster.administer(&format!("table alter default --transactions=one-slot {limits}")).await?;
+                poll(async || {
+                    let table = cluster.administer("table describe default").await?;
+                    Ok(table["partitions"].as_array().map(Vec::len) == Some(SPLIT_PARTITIONS))
                 })
                 .await
             }
@@ -191,7 +228,7 @@ impl Subject {
         commands: impl Fn(u64, &[u8]) -> anyhow::Result<Vec<Command>>,
     ) -> anyhow::Result<Measurement> {
         let operations = Cell::new(0);
-        let numbers = RefCell::new(0..self.data.keys);
+        let numbers = RefCell::new(self.data.numbers().into_iter());
         let pipeline_keys = LOADED_PIPELINE_BYTES.div_ceil(self.data.value_bytes).min(2 * GROUP_KEYS);
         let began = Instant::now();
         run_clients(self.connect(LOADERS).await?, async |mut client| {
@@ -274,9 +311,9 @@ impl Subject {
         .await
     }
 
-    async fn scans(&self) -> anyhow::Result<Measurement> {
+    async fn scans(&self, start_key: impl Fn() -> Vec<u8>) -> anyhow::Result<Measurement> {
         measure(self.grpc_client()?, self.duration, GROUP_KEYS, async |client| {
-            let start = self.data.random_key();
+            let start = start_key();
             let request = ScanRequest {
                 table: TABLE.to_owned(),
                 start: start.clone().into(),
