@@ -7,7 +7,7 @@ mod flush;
 mod sizes;
 mod verify;
 
-pub use deletions::{compact_on_deletion, set_compact_on_deletion_in_level0};
+pub use deletions::{DeletionLimits, open_with_compact_on_deletion, set_compact_on_deletion_in_level0};
 pub use flush::flush_allowing_write_stall;
 pub use sizes::{all_file_bytes, list, record_sizes, sizes};
 pub use verify::verify;

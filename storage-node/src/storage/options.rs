@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use blob_files::DeletionLimits;
 use encryption::Cipher;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, Options,
@@ -59,8 +60,14 @@ const MAX_PENDING_COMPACTION_BYTES: u64 = 64 << 30;
 
 /// A value of this size is stored in a blob file, so compactions move only its key.
 pub const MIN_BLOB_BYTES: u64 = 4 << 10;
-/// A file is compacted soon if this many of its keys in a row are mostly deleted. Scans step over each of them.
-const DELETION_WINDOW_KEYS: usize = 1_024;
+/// A file is compacted soon if many of its keys in a row are tombstones, and these delete a tenth of their range.
+/// Scans step over each of them. Sparser ones slow no scan, and keep little space.
+pub(super) const DELETION_LIMITS: DeletionLimits = DeletionLimits {
+    window_keys: 1_024,
+    max_live_keys: 128,
+    max_range_keys: 10_240,
+    small_range_bytes: 8 << 20,
+};
 /// A memtable is flushed if one move of an iterator steps over this many deleted keys in it.
 const MAX_SKIPPED_MEMTABLE_KEYS: usize = 1_000;
 /// A memtable with this many range deletions is flushed. After each new one, a read sorts all of them again.
@@ -185,7 +192,6 @@ impl RocksStateOptions {
         options.set_level_zero_slowdown_writes_trigger(level0.stalls.level0_files as i32);
         options.set_level_zero_stop_writes_trigger(level0.stalls.level0_stop_files as i32);
         self.separate_large_values(&mut options, &cache);
-        blob_files::compact_on_deletion(&mut options, DELETION_WINDOW_KEYS, DELETION_WINDOW_KEYS * 7 / 8);
         options.set_bytes_per_sync(WRITE_STEP_BYTES);
         options.set_writable_file_max_buffer_size(WRITE_STEP_BYTES);
         options.set_memtable_whole_key_filtering(true);

@@ -27,7 +27,7 @@ use self::pinned::{RocksPinned, bounded};
 use self::shared::{Shared, cached, copy};
 use super::errors::Errors;
 use super::level0::{Level0, StallLimits};
-use super::options::{RocksStateOptions, file_bytes};
+use super::options::{DELETION_LIMITS, RocksStateOptions, file_bytes};
 use crate::seams::threads;
 
 mod blobs;
@@ -88,7 +88,8 @@ impl RocksState {
 
     fn open_with(path: &Path, chosen: RocksStateOptions, options: Options) -> StateResult<Arc<Self>> {
         let errors = Arc::new(Errors::new(path, Arc::clone(&chosen.damage)));
-        let db = Arc::new(DB::open(&options, path).map_err(|why| errors.of_open(why))?);
+        let db = blob_files::open_with_compact_on_deletion(&options, path, DELETION_LIMITS);
+        let db = Arc::new(db.map_err(|why| errors.of_open(why))?);
         let mut no_wal = WriteOptions::default();
         no_wal.disable_wal(true);
         let mut at_once = WriteOptions::default();

@@ -72,6 +72,7 @@ fn options_of(level0: &Level0) -> [(&'static str, String); 5] {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use placement::{Bucket, TableId};
     use rocksdb::WaitForCompactOptions;
     use state_machine::engine::{Changes, StateEngine as _};
@@ -80,33 +81,57 @@ mod tests {
 
     use crate::storage::{RocksState, RocksStateOptions, StateFiles as _};
 
+    const KEYS: u32 = 25_000;
+
+    fn key(number: u32) -> Bytes {
+        keys::item(TableId(2), Bucket(1), &number.to_be_bytes())
+    }
+
+    /// Writes all keys to the last level.
+    fn fill(state: &RocksState) {
+        let mut changes = Changes::default();
+        for number in 0..KEYS {
+            changes.put(key(number), rand::random::<[u8; 1_024]>().to_vec().into());
+        }
+        state.write(changes).unwrap();
+        state.compact();
+    }
+
+    fn level0_files_after_deletes(state: &RocksState, numbers: impl Iterator<Item = u32>) -> u64 {
+        let mut changes = Changes::default();
+        numbers.for_each(|number| changes.delete(key(number)));
+        state.write(changes).unwrap();
+        state.flush().unwrap();
+        state.db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+        state.level0_files()
+    }
+
     #[test]
     fn a_flush_with_deletes_starts_a_compaction_only_while_level_0_is_narrow() {
         let folder = TempDir::new().unwrap();
         let options = RocksStateOptions { write_buffer_bytes: 1 << 20, ..RocksStateOptions::default() };
         let state = RocksState::open(folder.path(), options).unwrap();
-        let key = |number: u32| keys::item(TableId(2), Bucket(1), &number.to_be_bytes());
         state.tune(u64::MAX).unwrap();
-        let mut changes = Changes::default();
-        for number in 0..25_000 {
-            changes.put(key(number), rand::random::<[u8; 1_024]>().to_vec().into());
-        }
-        state.write(changes).unwrap();
-        state.compact();
+        fill(&state);
         state.tune(u64::MAX).unwrap();
         assert_eq!(state.level0_width(), 12, "half of the data");
 
-        let files_after_deletes = || {
-            let mut changes = Changes::default();
-            (0..2_000).for_each(|number| changes.delete(key(number)));
-            state.write(changes).unwrap();
-            state.flush().unwrap();
-            state.db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
-            state.level0_files()
-        };
-        assert_eq!(files_after_deletes(), 1);
+        assert_eq!(level0_files_after_deletes(&state, 0..2_000), 1);
         state.tune(0).unwrap();
         assert_eq!(state.level0_width(), 4, "the disk is full");
-        assert_eq!(files_after_deletes(), 0);
+        assert_eq!(level0_files_after_deletes(&state, 0..2_000), 0);
+    }
+
+    #[test]
+    fn deletes_start_a_compaction_only_if_they_remove_a_tenth_of_a_range() {
+        let folder = TempDir::new().unwrap();
+        let state = RocksState::open(folder.path(), RocksStateOptions::default()).unwrap();
+        fill(&state);
+        assert_eq!(level0_files_after_deletes(&state, (0..KEYS).step_by(12)), 1, "a twelfth of all keys");
+        assert_eq!(
+            level0_files_after_deletes(&state, (1..KEYS).step_by(9)),
+            0,
+            "a ninth, in more than 8 MiB"
+        );
     }
 }
