@@ -46,6 +46,12 @@ const PURGE_INTERVAL_NEARLY_FULL: Duration = Duration::from_secs(5);
 const PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The same while much is written. Entries that are purged late leave the segments, and are written again.
 const BUSY_PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// A replay takes at most about this long, and the time for the reads below.
+const REPLAY_CHECK_INTERVAL: Duration = Duration::from_secs(4);
+/// A volume with 3,000 IOPS needs about three seconds for this many reads.
+const MAX_SLOW_REPLAY_READS: u64 = 10_000;
+/// The same for the page cache.
+const MAX_CACHED_REPLAY_READS: u64 = 250_000;
 /// The interval for checking whether a compaction would free the space of deleted items.
 const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A compaction must be able to free at least this fraction of the disk.
@@ -230,6 +236,22 @@ pub async fn purge_logs(groups: Arc<Groups>, log: Arc<Log>, disk: Arc<DiskMonito
     }
 }
 
+/// Flushes the state if its log is small, but would take long to replay. After a crash, a node serves only when it
+/// has done that.
+pub async fn limit_replay(groups: Arc<Groups>) {
+    loop {
+        tokio::time::sleep(REPLAY_CHECK_INTERVAL).await;
+        let is_slow = groups.engine().has_slow_reads();
+        let max_reads = if is_slow { MAX_SLOW_REPLAY_READS } else { MAX_CACHED_REPLAY_READS };
+        if groups.replay_reads() > max_reads
+            && let Err(error) = groups.flush_state().await
+            && !error.is_damage()
+        {
+            fatal::stop("cannot flush the state", &error);
+        }
+    }
+}
+
 /// Compacts files with many deleted items while the disk is nearly full. Without new writes,
 /// RocksDB would not start these compactions.
 pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>) {
@@ -297,25 +319,4 @@ pub async fn find_garbage(files: Arc<dyn StateFiles>, groups: Arc<Groups>, disk:
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_largest_users_of_memory_are_limited() {
-        assert_eq!(largest_share(vec![50, 10, 40], 100), None);
-        assert_eq!(largest_share(vec![50, 10, 45], 100), Some(45));
-        assert_eq!(largest_share(vec![900, 10, 900, 0], 100), Some(45));
-        assert_eq!(largest_share(vec![1, 1, 1], 0), Some(0));
-        assert_eq!(largest_share(Vec::new(), 0), None);
-    }
-
-    #[test]
-    fn only_the_user_above_its_share_loses_sessions() {
-        let usage = |bytes| SessionUsage { bytes, ..SessionUsage::default() };
-        let partitions = [("a", [(1, usage(40)), (2, usage(30))].into()), ("b", [(2, usage(500))].into())];
-        assert_eq!(
-            session_limits(partitions.into_iter(), 80),
-            [("a", 2, usage(30), 20), ("b", 2, usage(500), 20)]
-        );
-    }
-}
+mod tests;

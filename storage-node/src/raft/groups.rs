@@ -33,7 +33,7 @@ use self::damaged::StoppedReplica;
 pub use self::damaged::{DamagedReplica, StopCause, mark_all_damaged};
 use self::split::InitialState;
 pub use self::split::{SplitChildren, descriptor_in};
-use state_machine::engine::{StateEngine, StateError};
+use state_machine::engine::{StateEngine, StateError, StateResult};
 use state_machine::group_state::Bootstrap;
 use state_machine::meta::MapCache;
 use state_machine::partition::Descriptor;
@@ -357,9 +357,22 @@ impl Groups {
         !self.uninitialized.lock().is_empty() || self.has_waiting_replicas.load(Ordering::Acquire)
     }
 
+    /// The reads from the disk that a replay of all logs would need after a crash.
+    pub fn replay_reads(&self) -> u64 {
+        self.running.read().values().map(|group| group.applied().replay_reads()).sum()
+    }
+
+    /// Flushes the state, so that a crash needs no replay. The logs keep their entries for other replicas.
+    pub async fn flush_state(&self) -> StateResult<()> {
+        self.all().iter().for_each(|group| group.applied().reset_replay_reads());
+        let engine = Arc::clone(&self.parts.engine);
+        threads::blocking(move || engine.flush()).await
+    }
+
     /// Flushes the state and purges the logs up to there. Returns the number of groups.
     pub async fn purge_logs(&self) -> io::Result<usize> {
         let groups = self.all();
+        groups.iter().for_each(|group| group.applied().reset_replay_reads());
         let engine = Arc::clone(&self.parts.engine);
         let flush_seconds = self.parts.metrics.state_flush_seconds.clone();
         let flush_points = threads::blocking({

@@ -96,6 +96,7 @@ impl StateMachine {
         let membership = read_membership(group, &*engine)?;
         let applied = Arc::new(AppliedState::new());
         applied.publish(group, &mut state);
+        applied.reset_replay_reads();
         Ok(Self {
             group,
             bootstrap,
@@ -207,6 +208,9 @@ impl StateMachine {
         let mut turn = ApplyTurn::default();
         let mut reader = self.log.as_ref().map(LogStore::command_reader);
         let mut prefetched_entries = 0_usize;
+        if let GroupState::Partition(partition) = &mut self.state {
+            partition.replay_reads.flushed_revision = self.applied.flushed_revision();
+        }
         while let Some(next) = entries.next().await {
             let (mut entry, responder) = next?;
             if let Some(reader) = &mut reader {

@@ -31,6 +31,7 @@ pub mod read;
 pub mod read_set;
 pub mod removals;
 mod reorder;
+pub mod replay_reads;
 pub mod request_ids;
 pub mod restore;
 pub mod selection;

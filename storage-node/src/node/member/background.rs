@@ -138,6 +138,7 @@ impl Member {
         };
         tasks.spawn("quotas", quota_meter.run());
         tasks.spawn("log purge", maintenance::purge_logs(groups(), log, disk(), buffer_bytes));
+        tasks.spawn("replay limit", maintenance::limit_replay(groups()));
         tasks.spawn("compaction", maintenance::compact_deleted(Arc::clone(self.groups.engine()), disk()));
         tasks.spawn("disk usage", watch_disk(Arc::clone(node)));
         let history = Arc::clone(&self.history);

@@ -40,6 +40,8 @@ pub struct AppliedState {
     bytes: AtomicU64,
     /// The moving average of an entry's size.
     entry_bytes: AtomicU64,
+    flushed_revision: AtomicU64,
+    replay_reads: AtomicU64,
     /// The state of the meta group; none for other groups.
     meta: watch::Sender<Option<Arc<MetaState>>>,
     ranges: RwLock<Vec<KeyRange>>,
@@ -64,6 +66,8 @@ impl AppliedState {
             sessions: Mutex::default(),
             bytes: AtomicU64::new(0),
             entry_bytes: AtomicU64::new(0),
+            flushed_revision: AtomicU64::new(0),
+            replay_reads: AtomicU64::new(0),
             meta: watch::Sender::new(None),
             ranges: RwLock::default(),
             health: ReplicaHealth::default(),
@@ -210,6 +214,22 @@ impl AppliedState {
         self.entry_bytes.store((7 * self.entry_bytes() + average).div_ceil(8), Ordering::Relaxed);
     }
 
+    /// The reads from the disk that a replay of the log would need after a crash.
+    pub fn replay_reads(&self) -> u64 {
+        self.replay_reads.load(Ordering::Relaxed)
+    }
+
+    /// The revision at the last flush of the state.
+    pub(super) fn flushed_revision(&self) -> u64 {
+        self.flushed_revision.load(Ordering::Relaxed)
+    }
+
+    /// Records that the state is flushed, or is about to be.
+    pub(in crate::raft) fn reset_replay_reads(&self) {
+        self.flushed_revision.store(self.progress().counter, Ordering::Relaxed);
+        self.replay_reads.store(0, Ordering::Relaxed);
+    }
+
     /// The state of the meta group, as it changes.
     pub fn meta(&self) -> watch::Receiver<Option<Arc<MetaState>>> {
         self.meta.subscribe()
@@ -243,6 +263,7 @@ impl AppliedState {
                 self.sessions.lock().clone_from(&partition.sessions);
                 let earliest = std::mem::replace(&mut partition.next_due_ms, u64::MAX);
                 self.next_due_ms.fetch_min(earliest, Ordering::AcqRel);
+                self.replay_reads.fetch_add(partition.replay_reads.take(), Ordering::Relaxed);
             }
             GroupState::Meta(meta) => {
                 if meta.take_changed() {

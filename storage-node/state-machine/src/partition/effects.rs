@@ -115,6 +115,9 @@ impl PartitionState {
             true => self.overlay.get(&write.key, bucket, &self.descriptor, state)?,
             false => None,
         };
+        if let Some(item) = &before {
+            self.replay_reads.record_item(item, self.indexes.unique_count());
+        }
         if write.is_delta {
             let value = before.as_ref().and_then(|item| delta::apply(&item.value, &[&write.value]));
             write.value =

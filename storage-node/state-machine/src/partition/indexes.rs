@@ -140,6 +140,10 @@ impl Indexes {
         self.list.iter().any(Index::is_active)
     }
 
+    pub fn unique_count(&self) -> usize {
+        self.list.iter().filter(|index| index.definition.unique).count()
+    }
+
     /// The progress of each index, as it is stored.
     pub fn records(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
         let record = |kept: &Index| {

@@ -15,6 +15,7 @@ use super::indexes::{Indexes, PartitionView};
 use super::overlay::Overlay;
 use super::progress::Progress;
 use super::removals::Removals;
+use super::replay_reads::ReplayReads;
 use super::sessions::{Sessions, SharedSessions};
 use super::split::SplitChild;
 use crate::LogPosition;
@@ -44,6 +45,7 @@ pub struct PartitionState {
     pub(super) feed_reset: bool,
     /// The earliest deadline that may be due next; `u64::MAX`: none is known.
     pub next_due_ms: u64,
+    pub replay_reads: ReplayReads,
 }
 
 /// Why an entry cannot be applied. The replica then stops, because it must not skip an entry.
@@ -108,6 +110,7 @@ impl PartitionState {
             split_children: Vec::new(),
             feed_reset: false,
             next_due_ms: u64::MAX,
+            replay_reads: ReplayReads::default(),
         };
         loaded.next_due_ms = earliest_deadline(state, &loaded.descriptor, &(0..=u64::MAX))?;
         Ok(loaded)
@@ -335,6 +338,7 @@ impl PartitionState {
         let descriptor = &self.descriptor;
         let overlay = &self.overlay;
         let clock_ms = self.progress.clock_ms;
+        self.replay_reads.record_build(build.items);
         self.indexes.build(build, &PartitionView { descriptor, overlay, state, clock_ms })
     }
 
