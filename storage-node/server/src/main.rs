@@ -32,9 +32,6 @@ mod console;
 
 /// The operator sets this variable to the names of the nodes that must not use their data.
 const FENCED_VARIABLE: &str = "TRILITH_FENCED";
-/// Idle threads for blocking work take turns, and each keeps about 1 MiB. With tokio's default of ten
-/// seconds, a few operations a second keep all threads of the largest burst alive.
-const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
 /// A worker can hold the largest value twice before it knows its size, and no pool counts that.
 const MEMORY_BYTES_PER_WORKER: usize = 64 << 20;
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
@@ -79,7 +76,7 @@ fn start() -> anyhow::Result<()> {
     // Run tasks in FIFO order. A task that writes to a peer or to the log then finds the data of
     // all tasks that were ready before it, and one frame or one sync serves them all.
     runtime.disable_lifo_slot();
-    runtime.thread_keep_alive(IDLE_THREAD_TIMEOUT);
+    runtime.thread_keep_alive(threads::IDLE_THREAD_TIMEOUT);
     runtime.worker_threads(match config.worker_threads {
         0 => {
             default_worker_threads(std::thread::available_parallelism().map_or(1, usize::from), config.memory)

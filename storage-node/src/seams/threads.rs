@@ -4,8 +4,9 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::{JoinError, JoinSet};
@@ -14,6 +15,13 @@ use super::simulation;
 
 /// Such a thread gets a tenth of the processor time of a busy normal one, so it never starves.
 const BACKGROUND_NICENESS: i32 = 10;
+
+/// Idle threads for blocking work take turns, and each keeps about 1 MiB. With tokio's default of ten
+/// seconds, a few operations a second keep all threads of the largest burst alive.
+pub const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
+/// A limit on the reads in flight does not limit their threads. tokio starts another one while those that it has
+/// woken wait for the processor, and a steady load keeps them all alive. Further reads wait in order.
+const MAX_DISK_READ_THREADS: usize = 72;
 
 thread_local! {
     static IS_OFFLOAD_THREAD: Cell<bool> = const { Cell::new(false) };
@@ -40,9 +48,20 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 
 /// Like [`blocking`], for reads that wait for the disk. In a simulation, time passes before their result arrives.
 pub async fn disk_read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> T {
-    let output = blocking(read).await;
-    simulation::wait_for_disk().await;
-    output
+    static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
+        Builder::new_current_thread()
+            .max_blocking_threads(MAX_DISK_READ_THREADS)
+            .thread_keep_alive(IDLE_THREAD_TIMEOUT)
+            .thread_name("disk-read")
+            .build()
+            .expect("a runtime without drivers needs nothing from the system")
+    });
+    if simulation::is_active() {
+        let output = simulation::run_blocking(read);
+        simulation::wait_for_disk().await;
+        return output;
+    }
+    output_of(THREADS.spawn_blocking(|| as_blocking(read)).await).await
 }
 
 /// The flag is also reset after a panic, because the thread may become a worker.
@@ -150,7 +169,24 @@ fn has_workers() -> bool {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_disk_reads_gets_a_limited_number_of_threads() {
+        static RUNNING: AtomicUsize = AtomicUsize::new(0);
+        let read = || {
+            let running = RUNNING.fetch_add(1, Ordering::Relaxed) + 1;
+            std::thread::sleep(Duration::from_millis(50));
+            RUNNING.fetch_sub(1, Ordering::Relaxed);
+            running
+        };
+        let running =
+            futures::future::join_all((0..4 * MAX_DISK_READ_THREADS).map(|_| disk_read(read))).await;
+        let most = running.into_iter().max().unwrap();
+        assert!((2..=MAX_DISK_READ_THREADS).contains(&most), "{most} reads ran at once");
+    }
 
     #[tokio::test]
     async fn only_the_background_operation_has_a_low_priority() {

@@ -20,7 +20,8 @@ use crate::seams::threads;
 /// The threads of one request. The pool limits those of all requests together.
 const MAX_THREADS: usize = 50;
 /// The memory of a thread without its value: the stack, the blocks of one read, and the tree nodes of a command.
-const THREAD_BYTES: usize = (128 << 10) + MAX_REHEARSAL_BYTES;
+/// The pool of a default pod has room for fewer reads than there are threads, so they wait only for their user's turn.
+const THREAD_BYTES: usize = (224 << 10) + MAX_REHEARSAL_BYTES;
 /// A thread reserves at most this. Otherwise one large value would limit its table to one read at a time for good.
 /// Keys whose values are known to be larger are not prefetched.
 pub const MAX_THREAD_BYTES: usize = 2 << 20;
