@@ -11,7 +11,7 @@ use proto::{convert, failure};
 use state_machine::meta::MetaState;
 use state_machine::meta::disks::nodes_without_room;
 
-use super::meta_leader::MetaLeader;
+use super::meta_leader::{MetaLeader, not_leader};
 use crate::seams::runtime;
 use crate::seams::simulation::{self, Rule};
 
@@ -54,8 +54,11 @@ pub fn new_table(
     let places = u8::try_from(replicas)
         .map_err(|_| failure::invalid(format!("{replicas} replicas are not supported: use 1, 3, 5 or 7")))
         .and_then(|replicas| {
-            place_table(&map, partitions as u16, replicas)
-                .map_err(|error| failure::rejected(error.to_string()))
+            place_table(&map, partitions as u16, replicas).map_err(|error| {
+                // A new metadata leader does not know yet which nodes are alive. The caller then tries again.
+                let has_reports = meta.view().observed().awaited(state.map()).is_empty();
+                if has_reports { failure::rejected(error.to_string()) } else { not_leader() }
+            })
         })?;
     let places = balance_leaders(places, &meta.leaders());
     let list = |nodes: Vec<NodeId>| NodeList { nodes: nodes.into_iter().map(convert::node_bytes).collect() };
@@ -102,4 +105,30 @@ fn without_unreachable(map: &PartitionMap, alive: &BTreeSet<NodeId>) -> Partitio
         }
     }
     map
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use proto::internal::meta_command::Command;
+    use proto::internal::{InitCluster, MetaCommand};
+
+    use super::*;
+    use crate::control::meta_leader::is_not_leader;
+    use crate::raft::tests::host::{Host, entry};
+
+    #[tokio::test]
+    async fn a_table_is_not_rejected_before_the_nodes_could_report() {
+        let host = Host::start(1, &Arc::default()).await;
+        let mut state = MetaState::default();
+        let cluster = vec![1; 16].into();
+        let init = InitCluster { cluster, first_node: Some(entry(1)), first_meta_replica: 1, settings: None };
+        state.apply(MetaCommand { command: Some(Command::InitCluster(init)) }).unwrap();
+        let meta = MetaLeader::new(Arc::clone(&host.groups));
+        let name = TableName::parse("orders").unwrap();
+        let failure = new_table(&meta, &state, &name, &CreateTableRequest::default()).unwrap_err();
+        assert!(is_not_leader(&failure), "{}", failure.message);
+        host.stop().await;
+    }
 }
