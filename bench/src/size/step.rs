@@ -347,7 +347,7 @@ impl Subject {
             let table = self.cluster.administer("table describe default").await?;
             let replicas =
                 table["partitions"][0]["replicas"].as_array().context("the table has no replicas")?;
-            Ok(replicas.iter().filter(|replica| replica["role"] == "voter").count() == nodes)
+            Ok(replicas.iter().filter(|replica| replica["voter"] == true).count() == nodes)
         })
         .await
     }
