@@ -42,7 +42,7 @@ kubernetes  cluster go python versitygw kubernetes
 upgrade     cluster go versitygw kubernetes
 torture     root ip nft
 fuzz        nightly
-timings     root'
+timings     root go'
 
 # The timeout of a test process; a suite has six times as long. It only ends hangs.
 timeout=$((1800 + ${E2E_SECONDS:-0}))

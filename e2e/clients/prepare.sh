@@ -7,8 +7,8 @@
 # The versions are pinned, and a second run with the same versions does nothing. An interrupted
 # download is repeated.
 #
-# Without names, it downloads all but `azurite`, a large emulator of Azure's storage, and what
-# suites/run.py needs.
+# Without names, it downloads all but `azurite`, a large emulator of Azure's storage, `load`, and
+# what suites/run.py needs.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -47,6 +47,7 @@ install_kafka() { install_jars kafka "$1"; }
 
 # An older version of Go must not download another one.
 install_go() { (cd "$here/go" && GOTOOLCHAIN=local go build -o "$1" ./...); }
+install_load() { GOTOOLCHAIN=local go -C "$here/load" build -o "$1" .; }
 install_redis-exporter() { GOTOOLCHAIN=local go -C "$here/redis-exporter" build -o "$1" tool; }
 
 # Only the source archives of the Python packages have their tests. The tests of asynq are built with
@@ -82,6 +83,7 @@ for name in "$@"; do
         python-suites) prepare_python python-suites suites/requirements.txt ;;
         suites) prepare suites sources.txt ../go/go.mod ;;
         go) prepare go go.mod go.sum rounds.go "$here"/go/*/*.go ;;
+        load) prepare load go.mod go.sum "$here"/{load,../../clients/go{,/internal/wire}}/*.go ;;
         redis-exporter) prepare redis-exporter go.mod go.sum ;;
         node | azurite) prepare "$name" package-lock.json ;;
         *) prepare "$name" pom.xml ;;

@@ -1,117 +1,96 @@
 //! Tests that a small cluster keeps serving in a tenfold overload, stays observable, and recovers.
 //!
-//! The clients use the client library with its retries. They start puts at a fixed rate, whatever the cluster does.
-//! `E2E_SECONDS` is the duration of the overload.
+//! The clients start puts at a fixed rate, whatever the cluster does. `E2E_SECONDS` is the duration of the overload.
 
 use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::commands::trilith;
 use e2e::http_connection::HttpConnection;
-use e2e::{Cluster, ClusterOptions, Scenario, limit, scenario};
-use futures::future::join_all;
+use e2e::{Cluster, Scenario, limit, scenario};
 use pod::ControlGroup;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep_until, timeout};
-use trilith_client::{PutOptions, Table};
+use tokio::time::{Instant, interval, timeout};
+
+use super::default_pods;
+use super::load::{Client, Load};
 
 const CORES_PER_NODE: f64 = 0.17;
-const TABLES: usize = 4;
+const TABLES: [&str; 4] = ["1", "2", "3", "4"];
 const PARTITIONS_PER_TABLE: u32 = 50;
-/// Each has its own connections.
-const CLIENTS: usize = 16;
-const KEYS: usize = 100_000;
-const DEADLINE: Duration = Duration::from_secs(2);
-/// The puts in flight while the capacity is measured.
-const CAPACITY_WINDOW: usize = 512;
-const CAPACITY_TIME: Duration = Duration::from_secs(10);
+/// Each client has its own connections. Together, their pools fit the puts in flight of the capacity.
+const CLIENTS: [&str; 4] = ["-clients=16", "-pool-size=11", "-concurrency=512", "-deadline=2s"];
+const CAPACITY_TIME: Duration = Duration::from_secs(8);
 const OVERLOAD_FACTOR: f64 = 10.0;
 /// The successful puts in the overload, as a fraction of the capacity.
-const MIN_GOODPUT: f64 = 0.5;
-const LIGHT_PUTS_PER_SECOND: f64 = 20.0;
+const MIN_GOODPUT: f64 = 0.6;
+const LIGHT_LOAD_TIME: Duration = Duration::from_secs(2);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(15);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make bench-limits"]
-async fn an_overloaded_cluster_keeps_serving_and_recovers() -> anyhow::Result<()> {
+async fn a_cluster_serves_an_overload_by_our_library() -> anyhow::Result<()> {
+    overload(Client::Library).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make bench-limits"]
+async fn a_cluster_serves_an_overload_by_grpc_stubs() -> anyhow::Result<()> {
+    overload(Client::Grpc).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make bench-limits"]
+async fn a_cluster_serves_an_overload_by_redis_clients() -> anyhow::Result<()> {
+    overload(Client::Redis).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make bench-limits"]
+async fn a_cluster_serves_an_overload_by_rest_clients() -> anyhow::Result<()> {
+    overload(Client::Rest).await
+}
+
+async fn overload(client: Client) -> anyhow::Result<()> {
     let scenario = Scenario::start("overload")?;
     // They must outlive the nodes.
     let mut control_groups = Vec::new();
-    let arguments = vec!["--memory=512MiB".to_owned(), "--worker-threads=1".to_owned()];
-    let cluster = Cluster::form(ClusterOptions { arguments, ..ClusterOptions::default() }).await?;
-    let tables = create_tables(&cluster).await?;
+    let cluster = Cluster::form(default_pods(&["--worker-threads=1"])?).await?;
+    for table in TABLES {
+        cluster.create_table(table, PARTITIONS_PER_TABLE).await?;
+    }
+    let tables = format!("-tables={}", TABLES.join(","));
+    // With 0, a put waits for a connection until its deadline.
+    let pool_timeout = format!("-pool-timeout={}ms", scenario::size_or("E2E_POOL_TIMEOUT_MS", 500)?);
+    let load = Load::new(&cluster, client, &[&CLIENTS[..], &[&tables, &pool_timeout]].concat()).await?;
     for node in cluster.running() {
         let control_group = ControlGroup::for_processor_quota()?;
         control_group.set_processor_quota(CORES_PER_NODE)?;
         control_group.add(cluster.process_id(node)?)?;
         control_groups.push(control_group);
     }
-    let capacity = capacity(&tables).await;
+    let capacity = load.run(CAPACITY_TIME, &["-warm-up=3s"]).await?.successful_per_second;
     scenario.log(format_args!("the capacity is {capacity:.0} puts per second"));
 
     let duration = scenario::duration_or(60);
-    let overload = put_at_rate(&tables, capacity * OVERLOAD_FACTOR, duration);
-    let (successful_fraction, ()) = tokio::try_join!(overload, probe(&cluster, duration))?;
-    let goodput = successful_fraction * OVERLOAD_FACTOR;
-    scenario.log(format_args!("the overloaded cluster served {goodput:.2} times its capacity"));
-    ensure!(goodput >= MIN_GOODPUT, "too few puts have succeeded");
+    let rate = capacity * OVERLOAD_FACTOR;
+    let flags = ["-warm-up=1s", &format!("-rate={rate}")];
+    let (report, ()) = tokio::try_join!(load.run(duration, &flags), probe(&cluster, duration))?;
+    let goodput = report.successful_per_second / capacity;
+    scenario.log(format_args!("the overloaded cluster served {goodput:.2} times its capacity: {report:.0?}"));
+    ensure!(report.started_per_second > rate * 0.95, "this machine cannot start {rate:.0} puts a second");
 
+    let began = Instant::now();
     limit::until("all puts of a light load succeed", MAX_RECOVERY_TIME, async || {
-        ensure!(put_at_rate(&tables, LIGHT_PUTS_PER_SECOND, DEADLINE).await? >= 1.0);
+        let report = load.run(LIGHT_LOAD_TIME, &["-rate=20"]).await?;
+        ensure!(report.failures == 0, "{}", report.first_failure);
         Ok(())
     })
     .await?;
-    scenario.log("the cluster has recovered");
+    scenario.log(format_args!("the cluster has recovered after {:.1?}", began.elapsed()));
+    ensure!(goodput >= MIN_GOODPUT, "too few puts have succeeded");
     cluster.finish()
-}
-
-/// Returns a table for each client.
-async fn create_tables(cluster: &Cluster) -> anyhow::Result<Vec<Table>> {
-    let name = |number: usize| format!("table-{}", number % TABLES);
-    for number in 0..TABLES {
-        cluster.create_table(&name(number), PARTITIONS_PER_TABLE).await?;
-    }
-    (0..CLIENTS).map(|number| Ok(cluster.client()?.table(&name(number)))).collect()
-}
-
-async fn put_succeeds(table: Table, number: usize) -> bool {
-    table.put(format!("key-{}", number % KEYS), vec![0; 256], PutOptions::default()).await.is_ok()
-}
-
-/// The successful puts per second of a closed loop, after a warm-up.
-async fn capacity(tables: &[Table]) -> f64 {
-    let measured_from = Instant::now() + CAPACITY_TIME / 2;
-    let loops = tables.iter().cycle().zip(0..CAPACITY_WINDOW).map(async |(table, mut number)| {
-        let mut successes = 0;
-        while measured_from.elapsed() < CAPACITY_TIME {
-            let has_succeeded = put_succeeds(table.clone(), number).await;
-            successes += u32::from(has_succeeded && Instant::now() > measured_from);
-            number += CAPACITY_WINDOW;
-        }
-        successes
-    });
-    let successes: u32 = join_all(loops).await.into_iter().sum();
-    f64::from(successes) / measured_from.elapsed().as_secs_f64()
-}
-
-/// Returns the fraction of the puts that have succeeded.
-async fn put_at_rate(tables: &[Table], per_second: f64, duration: Duration) -> anyhow::Result<f64> {
-    let began = Instant::now();
-    let count = (per_second * duration.as_secs_f64()) as usize;
-    let mut running = JoinSet::new();
-    let mut successes = 0;
-    for (number, table) in (0..count).zip(tables.iter().cycle()) {
-        sleep_until(began + Duration::from_secs_f64(number as f64 / per_second)).await;
-        running.spawn(put_succeeds(table.clone().with_deadline(DEADLINE), number));
-        while let Some(has_succeeded) = running.try_join_next() {
-            successes += usize::from(has_succeeded?);
-        }
-    }
-    ensure!(began.elapsed() < duration + DEADLINE, "this machine cannot start {per_second:.0} puts a second");
-    successes += running.join_all().await.into_iter().map(usize::from).sum::<usize>();
-    Ok(successes as f64 / count as f64)
 }
 
 /// Each node must respond to the liveness probe of Kubernetes, and the cluster to `trilith status`.

@@ -20,8 +20,9 @@ use self::attacker::Attacker;
 use self::bystander::Bystander;
 use self::leaders::Leaders;
 use self::monitor::Monitor;
+use super::Target;
 use super::attacks::{self, Attack};
-use super::{LIMIT_MIB, Target};
+use crate::measurements::default_pods;
 use crate::redis_bad_input::crowds;
 
 mod attacker;
@@ -71,13 +72,8 @@ async fn all_attacks_at_once_hurt_no_node_and_no_other_table() -> anyhow::Result
 }
 
 async fn start_target() -> anyhow::Result<Target> {
-    let options = ClusterOptions {
-        nodes: NODES,
-        memory_limit_bytes: Some(LIMIT_MIB << 20),
-        // The cluster would split busy partitions, and then transfer leaders deliberately.
-        arguments: vec!["--rebalance=off".to_owned()],
-        ..ClusterOptions::default()
-    };
+    // The cluster would split busy partitions, and then transfer leaders deliberately.
+    let options = ClusterOptions { nodes: NODES, ..default_pods(&["--rebalance=off"])? };
     Target::start_with(options, async |cluster| {
         cluster.create_table(bystander::TABLE, NODES as u32).await?;
         read_caches::create_table(cluster).await?;
