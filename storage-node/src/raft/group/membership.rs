@@ -10,6 +10,7 @@ use placement::{NodeId, ReplicaId};
 
 use super::{Group, GroupError};
 use crate::raft::type_config::{LogId, ReplicaLocation, TypeConfig};
+use crate::seams::runtime;
 
 const MEMBERSHIP_CHANGED: &str = "the group's membership has changed since this was requested";
 
@@ -102,7 +103,8 @@ impl Group {
                     let place = metrics.membership_config.get_node(replica);
                     place.is_some_and(|place| !excluded.contains(&place.node))
                 })
-                .max_by_key(|(replica, matched)| (matched.map(|id| id.index()), std::cmp::Reverse(**replica)))
+                // With a fixed order, two damaged replicas would pass the leadership back and forth.
+                .max_by_key(|(_, matched)| (matched.map(|id| id.index()), runtime::random_u64()))
                 .map(|(replica, _)| ReplicaId(*replica))
         };
         match target {
