@@ -54,6 +54,7 @@ macro_rules! admin_calls {
             current_user(CurrentUserRequest) -> CurrentUserResponse: |_| (Inspect, ReadOnly);
             list_slow_operations(ListSlowOperationsRequest) -> ListSlowOperationsResponse:
                 |_| (Inspect, ReadOnly);
+            top(TopRequest) -> TopResponse: |_| (Inspect, ReadOnly);
             create_table(CreateTableRequest) -> CreateTableResponse:
                 |call| (AlterTable(&call.name), NotIdempotent(call.name.clone()));
             describe_table(DescribeTableRequest) -> DescribeTableResponse: |_| (Inspect, ReadOnly);

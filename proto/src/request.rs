@@ -40,7 +40,7 @@ macro_rules! internal_operations {
 
         impl From<$response> for PartitionResponse {
             fn from(response: $response) -> Self {
-                Self { content: Some(ResponseKind::$kind(response)) }
+                Self { content: Some(ResponseKind::$kind(response)), execution_us: 0 }
             }
         }
 
@@ -187,7 +187,7 @@ impl PartitionResponse {
             Some(ResponseKind::Result(OperationResult { result: Some(ResultKind::Failure(failure)) })) => {
                 Err(failure)
             }
-            content => Ok(Self { content }),
+            content => Ok(Self { content, ..self }),
         }
     }
 
@@ -211,6 +211,6 @@ impl<R: Into<ResultKind>> From<R> for PartitionResponse {
 
 impl From<OperationResult> for PartitionResponse {
     fn from(result: OperationResult) -> Self {
-        Self { content: Some(ResponseKind::Result(result)) }
+        Self { content: Some(ResponseKind::Result(result)), execution_us: 0 }
     }
 }

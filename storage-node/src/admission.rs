@@ -1,7 +1,8 @@
-//! Decides whether this node begins a request. The router accepts nothing without a [`Permit`].
+//! Controls the load of a node. The router accepts nothing without a [`Permit`], and [`Load`] owns the limits
+//! behind it, together with the states that the load causes.
 //!
 //! ```text
-//!   Admission ─ right ─▶ AuthorizedRequest ─ overload ─ rate ─ share ─ memory ─▶ Permit
+//!   Admission ─ right ─▶ AuthorizedRequest ─ rate ─ share ─ memory ─▶ Permit
 //!                            └─ before a large request is read: its turn
 //! ```
 //!
@@ -9,7 +10,6 @@
 //! `docs/internals/admission.md` describes the design.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,33 +17,34 @@ use placement::{Table, TableId, TableName};
 use proto::failure;
 use proto::internal::PartitionRequest;
 use proto::v1::Failure;
-use state_machine::partition::value_constraint::Schemas;
 
+pub use self::apply_queues::ApplyTurn;
+pub use self::calls::{Call, ConnectionCalls};
 pub use self::demand::Demand;
-use self::entry_slots::EntrySlots;
 use self::fair_share::{FairShare, Turn};
+pub use self::load::Load;
 use self::quotas::Quotas;
-pub use self::recent_writes::RecentWrites;
-use crate::memory::{Holder, Pools, Purpose, Reservation, UserId};
+pub use self::state::{Signal, State};
+use crate::memory::{Holder, Pools, Reservation, UserId};
 use crate::observability::Protocol;
-use crate::observability::metrics::{Counter, Metrics};
-use crate::seams::{clock, runtime};
+use crate::observability::waits::WaitCause;
+use crate::seams::clock;
 use crate::security::access::{AccessControl, Action, Caller};
 use crate::security::rate_limits::RateLimits;
 
+mod apply_queues;
+mod calls;
 mod demand;
 mod entry_slots;
 pub mod fair_share;
+mod load;
 pub mod pattern_pacer;
 mod quotas;
 mod recent_writes;
+mod state;
 
 /// The size that a request counts as if it does not announce one.
 pub const UNANNOUNCED_REQUEST_BYTES: usize = 1 << 20;
-/// An overloaded node accepts this many pending writes of a user to a table.
-const MAX_WRITES_IN_OVERLOAD: usize = 256;
-/// The shortest retry delay for a client of an overloaded node. Each retry costs processor time too.
-const OVERLOAD_RETRY_DELAY_MS: u64 = 1_000;
 /// A turn counts for at most this long. Its client may have stopped sending, or its partition may have no
 /// majority.
 const TURN_LIFETIME: Duration = Duration::from_secs(4);
@@ -55,29 +56,14 @@ const TURN_DIVISOR: usize = 5;
 /// The limits on the requests of a node.
 pub struct Admission {
     access: Arc<AccessControl>,
+    pub load: Arc<Load>,
+    /// Those of `load`.
     pub pools: Pools,
     pub quotas: Quotas,
-    pub entries: Arc<EntryLimits>,
     /// By the name of the user.
     user_rates: RateLimits<String>,
     /// By user, and by the name of the table.
     large_requests: Arc<FairShare<(UserId, Bytes)>>,
-    rejected_writes: Counter,
-}
-
-/// The limits on the entries that the leaders on this node have in flight.
-#[derive(Debug, Default)]
-pub struct EntryLimits {
-    /// For their number.
-    pub slots: EntrySlots,
-    /// For the bytes of the large ones.
-    pub bytes: Arc<FairShare<TableId>>,
-    /// The tables that compete with them.
-    pub recent_writes: Arc<RecentWrites>,
-    /// The memory that the new client sessions of a user may take in a partition in a second. 0: it is not known yet.
-    pub new_session_bytes: AtomicU64,
-    /// The compiled schemas with which the leaders check their entries. Like sessions, they are a part of `replicas`.
-    pub schemas: Arc<Schemas>,
 }
 
 /// A request whose caller has the right to make it.
@@ -97,15 +83,14 @@ pub struct Permit {
 pub type RequestTurn = Box<Turn<(UserId, Bytes)>>;
 
 impl Admission {
-    pub fn new(access: Arc<AccessControl>, pools: Pools, metrics: &Metrics) -> Arc<Self> {
+    pub fn new(access: Arc<AccessControl>, load: Arc<Load>) -> Arc<Self> {
         Arc::new(Self {
             access,
-            pools,
-            quotas: Quotas::new(metrics.rejected_by_quota.clone()),
-            entries: Arc::default(),
+            pools: load.pools.clone(),
+            load,
+            quotas: Quotas::default(),
             user_rates: RateLimits::default(),
             large_requests: Arc::default(),
-            rejected_writes: metrics.writes_rejected_overload.clone(),
         })
     }
 
@@ -136,22 +121,15 @@ impl Admission {
         self.reserve(demand.holder(user, table), demand)
     }
 
-    /// Rejects a request while the processors of this node are overloaded.
-    pub fn check_overload(&self) -> Result<(), Failure> {
-        if self.entries.slots.is_overloaded() { Err(self.overloaded()) } else { Ok(()) }
-    }
-
-    fn overloaded(&self) -> Failure {
-        self.rejected_writes.inc();
-        let delay_ms = runtime::random_between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
-        failure::overloaded().with_retry_delay(Duration::from_millis(delay_ms))
+    fn reject(&self, limit: WaitCause, failure: Failure) -> Failure {
+        self.load.waits[limit].count_rejections(1);
+        failure
     }
 
     fn reserve(&self, holder: Holder, demand: Demand) -> Result<Permit, Failure> {
         let reserve = |bytes| self.pools.pending_writes.try_reserve(holder, bytes).map(Arc::new);
         let Ok(pending_write) = demand.write_bytes.map(reserve).transpose() else {
-            self.rejected_writes.inc();
-            return Err(failure::write_queue_full());
+            return Err(self.reject(WaitCause::PendingWrites, failure::write_queue_full()));
         };
         Ok(Permit { user: holder.user, pending_write })
     }
@@ -162,16 +140,10 @@ impl AuthorizedRequest<'_> {
     pub fn admit(self, table: &Table, max_rate: u32, demand: Demand) -> Result<Permit, Failure> {
         let admission = self.admission;
         let holder = demand.holder(UserId::of(self.caller), table.id);
-        if demand.write_bytes.is_some()
-            && matches!(holder.purpose, Purpose::Writes(_))
-            && admission.entries.slots.is_overloaded()
-            && admission.pools.pending_writes.reservations_of(holder) >= MAX_WRITES_IN_OVERLOAD
-        {
-            return Err(admission.overloaded());
-        }
         self.limit_user_rate(demand.operations)?;
         if max_rate > 0 && demand.quota_operations > 0 {
-            admission.quotas.limit_rate(table, max_rate, demand.quota_operations, clock::now())?;
+            let taken = admission.quotas.limit_rate(table, max_rate, demand.quota_operations, clock::now());
+            taken.map_err(|failure| admission.reject(WaitCause::TableRate, failure))?;
         }
         admission.reserve(holder, demand)
     }
@@ -185,13 +157,14 @@ impl AuthorizedRequest<'_> {
     /// Waits until a large request may be read. Flow control slows its sender meanwhile, which costs far less
     /// than to read the request and reject it. None: that took too long.
     pub fn await_turn(self, table: &str, bytes: usize) -> impl Future<Output = Option<RequestTurn>> + use<> {
-        let Admission { pools, large_requests, .. } = self.admission;
+        let Admission { load, pools, large_requests, .. } = self.admission;
         let capacity = pools.requests.capacity().min(pools.pending_writes.capacity()) / TURN_DIVISOR;
         let table = if table == TableName::DEFAULT { "" } else { table };
         let key = (UserId::of(self.caller), Bytes::copy_from_slice(table.as_bytes()));
         let turns = Arc::clone(large_requests);
+        let counters = load.waits[WaitCause::LargeRequests].clone();
         async move {
-            let turn = turns.acquire(key, capacity, TURN_LIFETIME, || bytes);
+            let turn = counters.wait(turns.acquire(key, capacity, TURN_LIFETIME, || bytes));
             tokio::time::timeout(TURN_TIMEOUT, turn).await.ok().map(Box::new)
         }
     }
@@ -204,7 +177,9 @@ impl AuthorizedRequest<'_> {
         }
         let operations = u32::try_from(operations).unwrap_or(u32::MAX);
         let taken = self.admission.user_rates.take(login.name.clone(), max_rate, operations, clock::now());
-        taken.map_err(|wait| failure::rate_limit_exceeded(max_rate, wait))
+        taken.map_err(|wait| {
+            self.admission.reject(WaitCause::UserRate, failure::rate_limit_exceeded(max_rate, wait))
+        })
     }
 }
 

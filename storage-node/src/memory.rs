@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use state_machine::partition::execution::MAX_SMALL_MEMORY_BYTES;
+use units::ByteSize;
 
 pub use self::holder::{Holder, Purpose, UserId};
 pub use self::partial_results::PartialResults;
@@ -14,6 +15,7 @@ pub use self::pool::{Pool, Reservation, ReserveError};
 pub use self::shared::{Account, Claim, SharedAllocation};
 pub use self::waiting_results::{SMALL_RESULT_BYTES, reserve_result};
 use crate::config::MemoryBudget;
+use crate::observability::waits::{WaitCause, Waits};
 
 mod holder;
 mod partial_results;
@@ -41,13 +43,14 @@ pub struct Pools {
 }
 
 impl Pools {
-    pub fn new(budget: &MemoryBudget) -> Self {
+    pub fn new(budget: &MemoryBudget, waits: &Waits) -> Self {
+        let counted = |size: ByteSize, limit| Pool::with_counters(size.as_usize(), waits[limit].clone());
         Self {
-            requests: Pool::new(budget.requests.as_usize()),
+            requests: counted(budget.requests, WaitCause::Requests),
             pending_writes: Pool::new(budget.pending_writes.as_usize()),
-            reads: Pool::new(budget.reads.as_usize()),
-            evaluations: Pool::new(budget.evaluations.as_usize()),
-            large_evaluations: Pool::new(budget.large_evaluations.as_usize()),
+            reads: counted(budget.reads, WaitCause::Reads),
+            evaluations: counted(budget.evaluations, WaitCause::Evaluations),
+            large_evaluations: counted(budget.large_evaluations, WaitCause::Evaluations),
             peer_frames: Pool::new(budget.peer_frames.as_usize()),
             watch_queues: Pool::new(budget.watch_queues.as_usize()),
         }
@@ -84,7 +87,7 @@ impl Pools {
 /// The pools of a node without a memory limit.
 impl Default for Pools {
     fn default() -> Self {
-        Self::new(&MemoryBudget::DEFAULT)
+        Self::new(&MemoryBudget::DEFAULT, &Waits::default())
     }
 }
 

@@ -13,8 +13,8 @@ use proto::v1::{Addresses, Failure, MapResponse, NodeEntry, Reason};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::Admission;
 use crate::admission::pattern_pacer::PatternPacer;
+use crate::admission::{Admission, Load};
 use crate::backup::{OpenStore, RealStores, Stores};
 use crate::config::MemoryBudget;
 use crate::config::NodeConfig;
@@ -22,7 +22,7 @@ use crate::control::SUPPORTED_CLUSTER_VERSION;
 use crate::control::identity::{DataFolder, FolderError, Identity};
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::{SharedSettings, StartupSettings};
-use crate::memory::{Pool, Pools};
+use crate::memory::Pool;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError, Tracing};
@@ -57,9 +57,12 @@ mod settings;
 mod status;
 mod storage_quotas;
 mod table_description;
+mod top;
+mod wait_sampler;
 
 pub use admin::ReceivedCall;
 pub use calls::ClientList;
+pub use cluster_metrics::SilentNode;
 use databases::{RocksDatabases, Storage};
 pub use member::{Member, MemberError};
 pub use peer_service::PeerService;
@@ -193,9 +196,9 @@ impl Node {
             let slow =
                 SlowOperations::new(config.slow_operation, metrics.registry(), environment.clock.clone());
             let traces = Traces::start(tracing.as_ref(), &config.name, metrics.registry())?;
-            let pools = Pools::new(&MemoryBudget::from(&config));
-            memory_metrics::export_pools(metrics.registry(), &pools);
-            let access = AccessControl::with_pool(config.security, Arc::clone(&pools.large_evaluations));
+            let load = Load::new(&MemoryBudget::from(&config), &metrics);
+            memory_metrics::export_pools(metrics.registry(), &load.pools);
+            let access = AccessControl::with_pool(config.security, Arc::clone(&load.pools.large_evaluations));
             let tls = Tls::start(&config.certificates, Arc::clone(&access));
             let certificates = Arc::clone(&tls);
             metrics.registry().gauge_fn(
@@ -216,7 +219,7 @@ impl Node {
             let pattern_pacer = Arc::<PatternPacer>::default();
             let node = Arc::new(Self {
                 damage,
-                admission: Admission::new(Arc::clone(&access), pools, &metrics),
+                admission: Admission::new(Arc::clone(&access), load),
                 channels: Channels::new(Arc::clone(&access), Arc::clone(&pattern_pacer), metrics.registry()),
                 pattern_pacer,
                 client_list: Arc::default(),

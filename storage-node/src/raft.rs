@@ -5,7 +5,6 @@
 //! [`groups`] creates and destroys replicas according to the partition map. [`network`] connects
 //! the replicas of a group. [`timers`] starts their heartbeats and elections.
 
-mod apply_turn;
 pub mod barrier;
 mod bucket_counters;
 pub mod entry;

@@ -1390,8 +1390,8 @@ data:
       {
        "id": 25,
        "type": "timeseries",
-       "title": "Rejected writes",
-       "description": "Because of overload, or because a disk is nearly full.",
+       "title": "Rejected requests",
+       "description": "By the limit that has rejected them.",
        "datasource": {
         "type": "prometheus",
         "uid": "${source}"
@@ -1426,17 +1426,8 @@ data:
        "targets": [
         {
          "refId": "A",
-         "expr": "sum by (instance) (rate(trilith_writes_rejected_overload_total{namespace=~\"$namespace\", instance=~\"$node\"}[$__rate_interval]))",
-         "legendFormat": "{{instance}}, overload",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${source}"
-         }
-        },
-        {
-         "refId": "B",
-         "expr": "sum by (instance) (rate(trilith_writes_rejected_disk_total{namespace=~\"$namespace\", instance=~\"$node\"}[$__rate_interval]))",
-         "legendFormat": "{{instance}}, disk",
+         "expr": "sum by (instance, limit) (rate(trilith_limit_rejections_total{namespace=~\"$namespace\", instance=~\"$node\"}[$__rate_interval])) > 0",
+         "legendFormat": "{{instance}}, {{limit}}",
          "datasource": {
           "type": "prometheus",
           "uid": "${source}"

@@ -214,7 +214,8 @@ async fn a_flood_of_large_values_waits_and_is_not_rejected() -> anyhow::Result<(
         }
     }
     for node in 0..3 {
-        let rejected = cluster.metric(node, "trilith_writes_rejected_overload_total").await?;
+        let rejected =
+            cluster.metric(node, r#"trilith_limit_rejections_total{limit="pending_writes"}"#).await?;
         ensure!(rejected == 0, "node {node} has rejected {rejected} writes");
     }
     cluster.finish()

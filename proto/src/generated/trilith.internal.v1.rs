@@ -270,6 +270,9 @@ pub mod partition_request {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PartitionResponse {
+    /// Only for the last write of an entry: how long the leader has evaluated the entry. It is never stored.
+    #[prost(uint32, tag = "4")]
+    pub execution_us: u32,
     #[prost(oneof = "partition_response::Content", tags = "1, 2, 3")]
     pub content: ::core::option::Option<partition_response::Content>,
 }
@@ -2716,6 +2719,21 @@ pub struct OperationsReport {
     /// All that succeeded since the start of the node.
     #[prost(uint64, tag = "5")]
     pub succeeded: u64,
+    /// Absent: no key stands out in the sample of the node.
+    #[prost(message, optional, tag = "6")]
+    pub hottest_key: ::core::option::Option<HottestKey>,
+    /// The calls in each second, by the same sample.
+    #[prost(uint64, tag = "7")]
+    pub calls: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HottestKey {
+    /// The CRC-32C of the key. Every user sees the problems of the cluster, so they name no key.
+    #[prost(fixed32, tag = "1")]
+    pub hash: u32,
+    /// In each second.
+    #[prost(uint64, tag = "2")]
+    pub calls: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreReport {
@@ -3149,6 +3167,9 @@ pub struct MetricsRequest {
     /// Return only these partitions. Empty: all.
     #[prost(uint64, repeated, tag = "6")]
     pub partitions: ::prost::alloc::vec::Vec<u64>,
+    /// Return the copy of the metrics of this other node. Empty: those of the called node.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub copy_of: ::prost::bytes::Bytes,
 }
 /// Nested message and enum types in `MetricsRequest`.
 pub mod metrics_request {
@@ -3192,6 +3213,14 @@ pub mod metrics_request {
             }
         }
     }
+}
+/// Asks a node to keep a copy of a step, for the time after the loss of its sender.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyMetricsRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub step: ::core::option::Option<MetricsStep>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MetricsResponse {

@@ -1382,6 +1382,8 @@ pub mod problem {
         BrokenLink = 35,
         /// Replicas cannot catch up, because the disks of their nodes have no room for a snapshot.
         NoSpaceToCatchUp = 36,
+        /// One key has a large part of the calls on a busy table, so a split cannot spread them.
+        HotKey = 37,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1422,6 +1424,7 @@ pub mod problem {
                 Self::TableTooLarge => "KIND_TABLE_TOO_LARGE",
                 Self::BrokenLink => "KIND_BROKEN_LINK",
                 Self::NoSpaceToCatchUp => "KIND_NO_SPACE_TO_CATCH_UP",
+                Self::HotKey => "KIND_HOT_KEY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1459,6 +1462,7 @@ pub mod problem {
                 "KIND_TABLE_TOO_LARGE" => Some(Self::TableTooLarge),
                 "KIND_BROKEN_LINK" => Some(Self::BrokenLink),
                 "KIND_NO_SPACE_TO_CATCH_UP" => Some(Self::NoSpaceToCatchUp),
+                "KIND_HOT_KEY" => Some(Self::HotKey),
                 _ => None,
             }
         }
@@ -2333,13 +2337,130 @@ pub struct SlowOperation {
     /// The SHA-1 digest of its script. Empty: there is none, or the caller is another user and no administrator.
     #[prost(string, tag = "14")]
     pub script: ::prost::alloc::string::String,
-    /// The user, and the address and the name of its Redis connection. They are empty in the same cases.
+    /// The user, and the address and the name of its connection. They are empty in the same cases.
     #[prost(string, tag = "15")]
     pub user: ::prost::alloc::string::String,
     #[prost(string, tag = "16")]
     pub client_address: ::prost::alloc::string::String,
     #[prost(string, tag = "17")]
     pub client_name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopRequest {
+    /// Only requests for this table. Empty: all. It does not apply to `nodes`.
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    /// Each list has this many of the busiest rows by each field of `TopUsage`. 0: 10. At most 50.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+}
+/// The figures are estimates from a sample of the requests in the last ten seconds.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopResponse {
+    /// The names of the nodes that did not respond.
+    #[prost(string, repeated, tag = "1")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "2")]
+    pub total: ::core::option::Option<TopUsage>,
+    /// The lists have the rows with the most calls first.
+    #[prost(message, repeated, tag = "3")]
+    pub tables: ::prost::alloc::vec::Vec<TopRow>,
+    /// Keys are missing that the caller may not read, or that were sampled too rarely for an estimate.
+    #[prost(message, repeated, tag = "4")]
+    pub keys: ::prost::alloc::vec::Vec<TopRow>,
+    #[prost(message, repeated, tag = "5")]
+    pub operations: ::prost::alloc::vec::Vec<TopRow>,
+    #[prost(message, repeated, tag = "6")]
+    pub users: ::prost::alloc::vec::Vec<TopRow>,
+    #[prost(message, repeated, tag = "7")]
+    pub clients: ::prost::alloc::vec::Vec<TopRow>,
+    #[prost(message, repeated, tag = "8")]
+    pub nodes: ::prost::alloc::vec::Vec<TopNode>,
+}
+/// The load of some requests in each second.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct TopUsage {
+    /// Each operation of a batch counts, and each command of a pipeline.
+    #[prost(double, tag = "1")]
+    pub calls: f64,
+    /// The size of the requests and their responses.
+    #[prost(double, tag = "2")]
+    pub bytes: f64,
+    /// The sum of their latencies.
+    #[prost(double, tag = "3")]
+    pub seconds: f64,
+    /// The time in which leaders executed writes and scripts. The other writes of a partition wait meanwhile.
+    #[prost(double, tag = "4")]
+    pub execution_seconds: f64,
+}
+/// The fields that do not apply to a list are empty.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopRow {
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    /// The first 256 bytes.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(string, tag = "3")]
+    pub protocol: ::prost::alloc::string::String,
+    /// As in the labels of metrics, or a Redis command in capitals.
+    #[prost(string, tag = "4")]
+    pub operation: ::prost::alloc::string::String,
+    /// The SHA-1 digest of its script. Only administrators see it.
+    #[prost(string, tag = "5")]
+    pub script: ::prost::alloc::string::String,
+    /// Empty: anonymous clients. Absent: all users but the caller, who is no administrator.
+    #[prost(string, optional, tag = "6")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// The address without its port, and the name of the Redis connection or the user agent.
+    #[prost(string, tag = "7")]
+    pub client_address: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub client_name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "9")]
+    pub usage: ::core::option::Option<TopUsage>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopNode {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The calls that it has received in each second.
+    #[prost(double, tag = "2")]
+    pub calls: f64,
+    #[prost(double, tag = "3")]
+    pub processor_used_cores: f64,
+    /// What it could have used in addition.
+    #[prost(double, tag = "4")]
+    pub processor_free_cores: f64,
+    /// The mean wait of a task that is ready to run.
+    #[prost(double, tag = "5")]
+    pub processor_delay_seconds: f64,
+    /// The mean duration of a sync of the log. Absent: there was none.
+    #[prost(double, optional, tag = "6")]
+    pub sync_seconds: ::core::option::Option<f64>,
+    /// The present states of its load, such as `starved`.
+    #[prost(string, repeated, tag = "7")]
+    pub states: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The causes with waits or rejections, those with the most requests first.
+    #[prost(message, repeated, tag = "8")]
+    pub waits: ::prost::alloc::vec::Vec<TopWait>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopWait {
+    /// `processor`, `disk`, `replication`, `execution`, `election`, or the name of a limit.
+    #[prost(string, tag = "1")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_limit: bool,
+    /// One sentence.
+    #[prost(string, tag = "3")]
+    pub description: ::prost::alloc::string::String,
+    /// The mean number of requests that waited.
+    #[prost(double, tag = "4")]
+    pub requests: f64,
+    /// The rejections in each second.
+    #[prost(double, tag = "5")]
+    pub rejections: f64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -2727,6 +2848,25 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("trilith.v1.Admin", "ListSlowOperations"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns who has caused the load in the last seconds, and where requests have waited.
+        pub async fn top(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/trilith.v1.Admin/Top");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("trilith.v1.Admin", "Top"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn create_table(
@@ -3721,6 +3861,11 @@ pub mod admin_server {
             tonic::Response<super::ListSlowOperationsResponse>,
             tonic::Status,
         >;
+        /// Returns who has caused the load in the last seconds, and where requests have waited.
+        async fn top(
+            &self,
+            request: tonic::Request<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status>;
         async fn create_table(
             &self,
             request: tonic::Request<super::CreateTableRequest>,
@@ -4378,6 +4523,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSlowOperationsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/trilith.v1.Admin/Top" => {
+                    #[allow(non_camel_case_types)]
+                    struct TopSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::TopRequest>
+                    for TopSvc<T> {
+                        type Response = super::TopResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TopRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::top(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TopSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

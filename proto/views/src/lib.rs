@@ -15,6 +15,7 @@ mod partitions;
 mod replies;
 mod settings;
 mod tables;
+mod top;
 
 pub use backups::*;
 pub use cluster::*;
@@ -24,6 +25,7 @@ pub use partitions::*;
 pub use replies::*;
 pub use settings::*;
 pub use tables::*;
+pub use top::*;
 
 /// The views of some messages.
 pub fn all<M: Into<V>, V>(messages: Vec<M>) -> Vec<V> {

@@ -1,7 +1,6 @@
 //! Memory accounting for one connection whose parts reserve memory separately.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,8 +10,6 @@ use crate::connections::{ClientConnection, ConnectionPermit, Connections, Memory
 
 /// The memory of one operation while it runs, without its key and value: its copies, futures and result.
 pub const OPERATION_BYTES: usize = 1 << 10;
-/// With a larger reservation, the tasks of a connection leave the worker threads.
-const LARGE_RESERVATION_BYTES: usize = 4 << 20;
 
 /// The memory that all parts of a connection reserve together. Clones share the same connection.
 #[derive(Debug, Clone)]
@@ -80,17 +77,7 @@ impl ConnectionMemory {
         let all = shared.1.saturating_sub(from) + to;
         shared.0.reserve(all)?;
         shared.1 = all;
-        self.count_if_large(from, to);
         Ok(())
-    }
-
-    fn count_if_large(&self, from: usize, to: usize) {
-        if to > LARGE_RESERVATION_BYTES {
-            self.client.large_reservations.fetch_add(1, Ordering::Relaxed);
-        }
-        if from > LARGE_RESERVATION_BYTES {
-            self.client.large_reservations.fetch_sub(1, Ordering::Relaxed);
-        }
     }
 }
 
@@ -112,7 +99,6 @@ impl MemoryReservation {
         let (permit, all) = &mut *self.connection.shared.lock();
         *all += bytes;
         permit.reserve_anyway(*all);
-        self.connection.count_if_large(self.bytes, self.bytes + bytes);
         self.bytes += bytes;
     }
 

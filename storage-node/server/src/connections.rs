@@ -10,7 +10,6 @@
 //! connection replaces the oldest of theirs, and their large requests leave half of the memory to others.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -22,6 +21,7 @@ use parking_lot::Mutex;
 use storage_node::memory::{Pool, UserId};
 use storage_node::observability::Protocol;
 use storage_node::observability::metrics::Registry;
+use storage_node::observability::waits::WaitCounters;
 use storage_node::seams::network::Acceptor;
 use storage_node::security::tls::Tls;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -29,17 +29,13 @@ use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-pub use self::accept_queue::AcceptQueue;
 pub use self::client::ClientConnection;
 pub use self::memory::{ALLOWANCE_BYTES, MemoryLimitReached};
 use self::memory::{Account, RequestMemory};
-use self::offload::Offloading;
 use self::slots::Slots;
 
-mod accept_queue;
 mod client;
 mod memory;
-mod offload;
 mod slots;
 
 /// The delay after a failed accept, for example when no file descriptors are left.
@@ -95,20 +91,14 @@ impl Listener {
 #[derive(Debug)]
 pub struct ConnectionLimits {
     slots: Slots,
-    /// Each connection in an [`AcceptQueue`] has a clone.
-    waiting_count: Arc<()>,
     memory: Arc<RequestMemory>,
-    offloading: Arc<Offloading>,
+    /// Counts the rejected connections.
+    counters: WaitCounters,
 }
 
 impl ConnectionLimits {
-    pub fn new(max_connections: usize, memory: Arc<Pool>) -> Arc<Self> {
-        Arc::new(Self {
-            slots: Slots::new(max_connections),
-            waiting_count: Arc::default(),
-            memory: RequestMemory::new(memory),
-            offloading: Offloading::new(),
-        })
+    pub fn new(max_connections: usize, memory: Arc<Pool>, counters: WaitCounters) -> Arc<Self> {
+        Arc::new(Self { slots: Slots::new(max_connections), memory: RequestMemory::new(memory), counters })
     }
 }
 
@@ -139,7 +129,7 @@ impl Connections {
     /// For listeners that share their limits with no others.
     #[cfg(test)]
     pub fn new(max_connections: usize, max_bytes: usize) -> Arc<Self> {
-        Self::sharing(ConnectionLimits::new(max_connections, Pool::new(max_bytes)))
+        Self::sharing(ConnectionLimits::new(max_connections, Pool::new(max_bytes), WaitCounters::default()))
     }
 
     pub fn sharing(limits: Arc<ConnectionLimits>) -> Arc<Self> {
@@ -183,7 +173,7 @@ impl Connections {
         let memory = self.limits.memory.open_account(Arc::clone(&client));
         let id = memory.id;
         if !self.limits.slots.add(id, &client) {
-            self.rejected.fetch_add(1, Ordering::Relaxed);
+            self.count_rejected();
             return None;
         }
         self.open_by_protocol[client.protocol as usize].fetch_add(1, Ordering::Relaxed);
@@ -195,34 +185,14 @@ impl Connections {
     /// A permit that stands for all connections of a listener for the system, which has no connection limit.
     pub fn for_system(protocol: Protocol, pool: Arc<Pool>) -> ConnectionPermit {
         let client = ClientConnection::of_user(protocol, UserId::SYSTEM);
-        Self::sharing(ConnectionLimits::new(1, pool)).admit(client).expect("it is the only connection")
+        Self::sharing(ConnectionLimits::new(1, pool, WaitCounters::default()))
+            .admit(client)
+            .expect("it is the only connection")
     }
 
-    pub fn offloading(&self) -> &Arc<Offloading> {
-        &self.limits.offloading
-    }
-
-    /// Runs the task of a connection, on other threads while it would delay the workers. It is dropped once other
-    /// clients need its slot or its memory.
-    pub fn run_until_replaced<F>(
-        &self,
-        client: &Arc<ClientConnection>,
-        task: F,
-    ) -> impl Future<Output = ()> + use<F>
-    where
-        F: Future + Send + 'static,
-    {
-        let running = Arc::clone(self.offloading()).run(Arc::clone(client), Box::pin(task));
-        let client = Arc::clone(client);
-        let open = client.closed.clone().drop_guard();
-        async move {
-            let _open = open;
-            tokio::select! {
-                biased;
-                () = poll_fn(|context| client.poll_replaced(context)) => {}
-                () = running => {}
-            }
-        }
+    fn count_rejected(&self) {
+        self.rejected.fetch_add(1, Ordering::Relaxed);
+        self.limits.counters.count_rejections(1);
     }
 
     /// Closes all connections that are open now. Those of gRPC and HTTP first complete their requests, which
@@ -293,6 +263,7 @@ impl ConnectionPermit {
     pub fn reserve(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
         self.memory.resize(bytes).inspect_err(|_| {
             self.connections.rejected_reservations.fetch_add(1, Ordering::Relaxed);
+            self.connections.pool().counters.count_rejections(1);
         })
     }
 
@@ -372,7 +343,7 @@ pub async fn serve<C, F, R>(
             Some(permit) => {
                 // All connections would share the lock of a clone.
                 let handler = handle(stream, permit, stop.child_token());
-                let handling = connections.run_until_replaced(&client, handler);
+                let handling = client.run_until_replaced(Box::pin(handler));
                 let disconnection = connections.disconnection();
                 running.spawn(async move {
                     tokio::select! {
@@ -453,7 +424,7 @@ mod tests {
 
     #[test]
     fn all_listeners_share_the_limit_and_each_finds_room() {
-        let limits = ConnectionLimits::new(120, Pool::new(100));
+        let limits = ConnectionLimits::new(120, Pool::new(100), WaitCounters::default());
         let fill = |protocol, user| {
             let listener = Connections::sharing(Arc::clone(&limits));
             std::iter::from_fn(|| listener.admit(ClientConnection::of_user(protocol, user)))

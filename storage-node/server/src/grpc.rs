@@ -13,6 +13,7 @@ use futures::Stream;
 use proto::failure;
 use proto::v1::Failure;
 use proto::v1::admin_server::AdminServer;
+use state_machine::sizes::MAX_MESSAGE_BYTES;
 use storage_node::node::{Node, PeerService};
 use storage_node::raft::network::rpc;
 use tokio_util::sync::CancellationToken;
@@ -39,8 +40,6 @@ mod transport;
 mod validation;
 mod watch;
 
-/// The largest request or response message: a full batch, with a margin.
-pub const MAX_MESSAGE_BYTES: usize = 20 << 20;
 /// Timeout of an operation on a stream, which has no deadline of its own. Responses are sent in
 /// order, so an operation without a leader delays those behind it. It must fail before the client
 /// closes the whole stream; our own clients do that after three seconds.

@@ -13,7 +13,6 @@ pub mod connection_memory;
 pub mod connections;
 pub mod grpc;
 pub mod http;
-pub mod memory_pressure;
 pub mod operations;
 mod readiness;
 pub mod redis_commands;

@@ -11,7 +11,6 @@ use std::time::Duration;
 use anyhow::Context;
 use proto::v1::Addresses;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use server::memory_pressure;
 use server::servers::{Listeners, Servers};
 use storage_node::config::{
     ADMIN_SOCKET, Action, Address, CommandLine, LoadedConfig, Machine, MemoryBudget, NodeConfig, ThisMachine,
@@ -189,8 +188,6 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
 
     let environment = Environment { startup_settings, ..Environment::default() };
     let node = Node::start(config, addresses, began, environment).await.context("cannot start")?;
-    let pool = Arc::clone(&node.admission.pools.large_evaluations);
-    memory_pressure::watch(node.config.memory, pool, allocator::purge).context("cannot start a thread")?;
     // Clients can connect already, and are served once the table is ready.
     let created = if create { node.create().await } else { Ok(false) };
     let has_created =

@@ -40,7 +40,7 @@ impl Operations {
         Self { node: Arc::clone(&self.node), protocol: self.protocol, caller, client: self.client.clone() }
     }
 
-    /// The same operations for a connection that reports when its client has left.
+    /// The same operations for the client of a connection.
     #[must_use]
     pub fn with_client(self, client: ClientPresence) -> Self {
         Self { client: Some(client), ..self }

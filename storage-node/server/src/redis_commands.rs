@@ -25,7 +25,7 @@ use crate::connections::MemoryLimitReached;
 mod reply_parser;
 
 /// The most bytes in a command or transaction that runs as one. It must fit into a message between nodes.
-pub const MAX_REQUEST_BYTES: usize = 17 << 20;
+pub const MAX_REQUEST_BYTES: usize = state_machine::sizes::MAX_WRITTEN_BYTES;
 /// The most keys of a command. Each takes a few hundred bytes until the command is executed.
 const MAX_COMMAND_KEYS: usize = 100_000;
 

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use proto::v1::admin_server::AdminServer;
 use storage_node::node::{Node, PeerService};
 use storage_node::observability::Protocol;
+use storage_node::observability::waits::WaitCause;
 use storage_node::seams::network::Acceptor;
 use tokio::net::UnixListener;
 use tokio::task::JoinHandle;
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
-use crate::connections::{AcceptQueue, ConnectionLimits, Connections, Listener};
+use crate::connections::{ConnectionLimits, Connections, Listener};
 use crate::resp::{self, RespServer};
 use crate::text::connection::Limits;
 use crate::{Operations, grpc, http, readiness, text};
@@ -60,8 +61,9 @@ impl Servers {
         Box::pin(async move {
             let stop = CancellationToken::new();
             let config = &node.config;
-            let limits =
-                ConnectionLimits::new(config.max_connections, Arc::clone(&node.admission.pools.requests));
+            let memory = Arc::clone(&node.admission.pools.requests);
+            let counters = node.metrics.waits[WaitCause::Connections].clone();
+            let limits = ConnectionLimits::new(config.max_connections, memory, counters);
             let mut all_connections = Vec::new();
             let mut connections = |labels| {
                 let connections = Connections::sharing(Arc::clone(&limits));
@@ -69,8 +71,7 @@ impl Servers {
                 all_connections.push(Arc::clone(&connections));
                 connections
             };
-            let queued = |port, protocol| Box::new(AcceptQueue::new(port, protocol, Arc::clone(&limits)));
-            let tcp = |port, protocol| Listener::Tcp(queued(port, protocol), Arc::clone(&node.tls));
+            let tcp = |port| Listener::Tcp(port, Arc::clone(&node.tls));
 
             let (reporter, health) = tonic_health::server::health_reporter();
             readiness::report(&reporter, node.ready().is_ok()).await;
@@ -83,7 +84,7 @@ impl Servers {
             };
             let reflection = descriptors().build_v1()?;
             let admitted = grpc::connection::limit_connections(
-                queued(listeners.grpc, Protocol::Grpc),
+                listeners.grpc,
                 connections(&[("protocols", "grpc")]),
                 Arc::clone(&node.tls),
             );
@@ -111,11 +112,8 @@ impl Servers {
             let shared_connections = connections(&[("protocols", "redis,text")]);
             let shared = resp::Shared::new(Arc::clone(&shared_connections));
             let resp_listeners = [
-                (listeners.redis.map(|port| tcp(port, Protocol::Redis)), Protocol::Redis),
-                (
-                    listeners.redis_cluster.map(|port| tcp(port, Protocol::RedisCluster)),
-                    Protocol::RedisCluster,
-                ),
+                (listeners.redis.map(tcp), Protocol::Redis),
+                (listeners.redis_cluster.map(tcp), Protocol::RedisCluster),
                 (listeners.redis_socket.map(Listener::Unix), Protocol::Redis),
             ];
             for (listener, protocol) in resp_listeners {
@@ -127,7 +125,7 @@ impl Servers {
             if let Some(listener) = listeners.text {
                 let operations = Operations::new(Arc::clone(node), Protocol::Text);
                 let limits = Limits::from_config(config);
-                let listener = tcp(listener, Protocol::Text);
+                let listener = tcp(listener);
                 let server = text::serve(listener, operations, shared_connections, limits, stop.clone());
                 clients.push(tokio::spawn(server));
             }
@@ -138,7 +136,7 @@ impl Servers {
                 .merge(http::rest::router(Operations::new(Arc::clone(node), Protocol::Http)))
                 .merge(http::console::router(console));
             clients.push(tokio::spawn(http::serve(
-                tcp(listeners.http, Protocol::Http),
+                tcp(listeners.http),
                 http::Routers { admitted, probes },
                 http::hosts::allowed(config, host_name),
                 connections(&[("protocols", "http")]),

@@ -71,7 +71,8 @@ pub async fn serve(
 ) {
     let protocol = operations.protocol();
     let run = move |stream, permit: ConnectionPermit, stop| {
-        let store = ClientStore::new(operations.clone(), Arc::clone(&permit.client));
+        let operations = operations.clone().with_client(permit.client.presence.clone());
+        let store = ClientStore::new(operations, Arc::clone(&permit.client));
         Connection::new(stream, permit, rules, store).run(stop)
     };
     let reject = connections::reject_with(response::TOO_MANY_CONNECTIONS);

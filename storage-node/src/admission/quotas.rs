@@ -17,18 +17,15 @@ use state_machine::meta::MapCache;
 use tokio::time::Instant;
 use units::show_bytes;
 
-use crate::observability::metrics::Counter;
-
 /// This part of a rate is divided evenly even under overload, so that a node can serve new clients.
 const EVEN_FRACTION: f64 = 0.05;
 /// A demand is measured over at least this number of seconds.
 const MIN_MEASURED_SECONDS: f64 = 0.5;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Quotas {
     state: Mutex<State>,
     has_usage: AtomicBool,
-    rejected: Counter,
 }
 
 #[derive(Debug, Default)]
@@ -77,10 +74,6 @@ impl TableState {
 }
 
 impl Quotas {
-    pub fn new(rejected: Counter) -> Self {
-        Self { state: Mutex::default(), has_usage: AtomicBool::default(), rejected }
-    }
-
     /// Counts operations, and rejects them above this node's share of `max_rate`.
     pub(super) fn limit_rate(
         &self,
@@ -90,10 +83,11 @@ impl Quotas {
         now: Instant,
     ) -> Result<(), Failure> {
         let State { tables, nodes, .. } = &mut *self.state.lock();
-        tables.entry(table.id).or_default().take(max_rate, *nodes, operations, now).map_err(|wait| {
-            self.rejected.inc();
-            failure::rate_quota_exceeded(table.name.as_str(), max_rate, wait)
-        })
+        tables
+            .entry(table.id)
+            .or_default()
+            .take(max_rate, *nodes, operations, now)
+            .map_err(|wait| failure::rate_quota_exceeded(table.name.as_str(), max_rate, wait))
     }
 
     /// Whether any table is known to have a quota. It takes no lock.

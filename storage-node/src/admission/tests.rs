@@ -1,5 +1,4 @@
 use futures::FutureExt as _;
-use futures::future::join_all;
 use placement::BucketCount;
 use proto::Right;
 use proto::v1::{
@@ -8,6 +7,7 @@ use proto::v1::{
 use state_machine::access::{AccessPolicy, Login, SecurityMode};
 
 use super::*;
+use crate::memory::Purpose;
 
 /// Ann and Bob may use all tables, and Eve none.
 fn admission(max_rate: u32) -> Arc<Admission> {
@@ -19,7 +19,7 @@ fn admission(max_rate: u32) -> Arc<Admission> {
     });
     let access = AccessControl::new(SecurityMode::Open);
     access.update(AccessPolicy { users: Arc::new(users.into()), ..AccessPolicy::default() });
-    Admission::new(access, Pools::default(), &Metrics::new())
+    Admission::new(access, Arc::default())
 }
 
 fn caller(name: &str) -> Caller {
@@ -58,33 +58,23 @@ fn put() -> PutRequest {
     PutRequest { key: "key".into(), ..PutRequest::default() }
 }
 
-async fn overload(admission: &Admission) {
-    let entries = (0..100).map(async |_| {
-        let _slot = admission.entries.slots.acquire(1, Duration::ZERO, TURN_LIFETIME).await;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    });
-    join_all(entries).await;
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_first_limit_that_is_reached_rejects_a_request() {
-    let admission = admission(MAX_WRITES_IN_OVERLOAD as u32);
-    overload(&admission).await;
-    let mut permits: Vec<_> = std::iter::from_fn(|| admit(&admission, "ann", 0, put()).ok()).collect();
-    assert_eq!(permits.len(), MAX_WRITES_IN_OVERLOAD);
+    let admission = admission(10);
+    let permits: Vec<_> = std::iter::from_fn(|| admit(&admission, "ann", 0, put()).ok()).collect();
     let pool = &admission.pools.pending_writes;
     let rest =
         pool.try_reserve(UserId::SYSTEM.holder(Purpose::Peers), pool.capacity() - pool.used()).unwrap();
 
     let rejection = |user| admit(&admission, user, 1, put()).unwrap_err();
     assert_eq!(rejection("eve"), Reason::PermissionDenied);
-    assert_eq!(rejection("ann"), Reason::Overloaded);
+    assert_eq!(rejection("ann"), Reason::RateLimit);
     // Neither of them has used the quota.
     assert_eq!(rejection("bob"), Reason::WriteQueueFull);
     assert_eq!(rejection("bob"), Reason::RateQuota);
-    permits.clear();
-    assert_eq!(rejection("ann"), Reason::RateLimit);
-    drop(rest);
+    let limits = [WaitCause::UserRate, WaitCause::PendingWrites, WaitCause::TableRate];
+    assert_eq!(limits.map(|limit| admission.load.waits[limit].rejections()), [2, 1, 1]);
+    drop((permits, rest));
     assert_eq!(pool.used(), 0);
 }
 

@@ -19,6 +19,7 @@
 //!
 //! The part for replicas determines how many of them the node can hold.
 
+use state_machine::sizes::MIN_REQUEST_MEMORY_BYTES;
 use units::ByteSize;
 
 /// The memtables of each database: one is active, three may wait to be flushed.
@@ -79,7 +80,7 @@ const SMALL_REQUEST_MEMORY: ByteSize = ByteSize::mib(40);
 /// A smaller memtable would produce too many small files.
 pub const MIN_MEMTABLE: ByteSize = ByteSize::mib(1);
 /// The largest request must fit.
-pub const MIN_CONNECTION_MEMORY: ByteSize = ByteSize::mib(32);
+pub const MIN_CONNECTION_MEMORY: ByteSize = ByteSize(MIN_REQUEST_MEMORY_BYTES as u64);
 /// The memory usage of a node without data.
 const MIN_OTHER_MEMORY: ByteSize = ByteSize::mib(48);
 

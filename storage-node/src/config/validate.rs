@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use state_machine::partition::execution::MAX_WRITTEN_BYTES;
+use state_machine::sizes::MAX_WRITTEN_BYTES;
 use storage::{check_storage, divide_memory};
 use tracing_subscriber::EnvFilter;
 use units::{ByteSize, TimeSpan};

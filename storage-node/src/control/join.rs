@@ -38,7 +38,8 @@ pub async fn discover(address: &str) -> Result<ClusterInfo, Failure> {
     };
     let channel =
         rpc::connect(address, CONNECT_TIMEOUT).await.map_err(|error| unreachable(with_causes(&error)))?;
-    let mut client = AdminClient::new(channel).max_decoding_message_size(rpc::MAX_MESSAGE_BYTES);
+    let mut client =
+        AdminClient::new(channel).max_decoding_message_size(state_machine::sizes::MAX_MESSAGE_BYTES);
     let mut maps = client
         .map(MapRequest { watch: false })
         .await

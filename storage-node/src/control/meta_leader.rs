@@ -262,6 +262,11 @@ impl MetaLeader {
         self.own_report.lock().clone()
     }
 
+    /// The load in that report.
+    pub fn own_load(&self) -> proto::v1::NodeLoad {
+        self.own_report.lock().load.unwrap_or_default()
+    }
+
     /// The last list of problems that this node received from the metadata leader. Before the first
     /// one, it is empty and as old as this process.
     pub fn reported_problems(&self) -> ReportedProblems {

@@ -37,7 +37,10 @@ impl PartialResults {
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Failure> {
         if bytes > self.bytes {
             let counted = bytes.saturating_sub(SMALL_READ_BYTES);
-            self.reservation.resize(counted).map_err(|_| failure::memory_limit_reached())?;
+            if self.reservation.resize(counted).is_err() {
+                self.reservation.pool().counters.count_rejections(1);
+                return Err(failure::memory_limit_reached());
+            }
             self.bytes = bytes;
         }
         Ok(())

@@ -13,6 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::holder::{Holder, UserId};
+use crate::observability::waits::WaitCounters;
 
 /// A holder that is alone gets three quarters.
 const HOLDER_MULTIPLE: usize = 3;
@@ -29,6 +30,8 @@ pub struct Pool {
     used: AtomicUsize,
     state: Mutex<State>,
     evictable: OnceLock<Arc<Pool>>,
+    /// The pool counts the waits. Only its callers know whether a refusal rejects a request.
+    pub counters: WaitCounters,
 }
 
 /// A part of a pool. Dropping it releases the part.
@@ -53,7 +56,6 @@ struct State {
     users: BTreeMap<UserId, Usage>,
     /// The holders that wait, in the order of their turns.
     queues: Vec<(Holder, VecDeque<Waiter>)>,
-    is_paused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -79,11 +81,16 @@ impl Drop for WaiterGuard<'_> {
 
 impl Pool {
     pub fn new(capacity: usize) -> Arc<Self> {
+        Self::with_counters(capacity, WaitCounters::default())
+    }
+
+    pub fn with_counters(capacity: usize, counters: WaitCounters) -> Arc<Self> {
         Arc::new(Self {
             capacity,
             used: AtomicUsize::new(0),
             state: Mutex::default(),
             evictable: OnceLock::new(),
+            counters,
         })
     }
 
@@ -149,14 +156,10 @@ impl Pool {
         let _guard = WaiterGuard(self);
         let (grant, granted) = oneshot::channel();
         self.enqueue(holder, Waiter { bytes: bytes.min(self.capacity), grant });
-        tokio::task::unconstrained(granted).await.expect("a pool drops only waiters that have left")
-    }
-
-    /// A paused pool serves no waiter.
-    pub fn set_paused(self: &Arc<Self>, is_paused: bool) {
-        let mut state = self.state.lock();
-        state.is_paused = is_paused;
-        self.serve_waiters(state);
+        self.counters
+            .wait(tokio::task::unconstrained(granted))
+            .await
+            .expect("a pool drops only waiters that have left")
     }
 
     fn enqueue(self: &Arc<Self>, holder: Holder, waiter: Waiter) {
@@ -186,7 +189,7 @@ impl Pool {
             while queue.pop_front_if(|waiter| waiter.grant.is_closed()).is_some() {}
             !queue.is_empty()
         });
-        let position = self.next_queue(state).filter(|_| !state.is_paused)?;
+        let position = self.next_queue(state)?;
         let (served, queue) = state.queues.get_mut(position)?;
         let served = *served;
         let waiter = queue.pop_front()?;
@@ -255,6 +258,10 @@ impl Reservation {
 
     pub fn holder(&self) -> Holder {
         self.holder
+    }
+
+    pub fn pool(&self) -> &Pool {
+        &self.pool
     }
 
     /// An empty reservation of the same holder in the same pool.

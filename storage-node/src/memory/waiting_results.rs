@@ -1,7 +1,7 @@
 //! The memory of a result between its arrival and the next poll of its request.
 //!
-//! Results come from the tasks of peers and of Raft groups. The task of the client may be offloaded, and then takes
-//! them much more slowly than they arrive.
+//! Results come from the tasks of peers and of Raft groups. On a busy node, the task of the client takes them much
+//! more slowly than they arrive.
 
 use std::sync::Arc;
 

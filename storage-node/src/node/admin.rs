@@ -153,6 +153,11 @@ impl CalledNode<'_> {
         self.member?.list_slow_operations(self.context, call).await
     }
 
+    async fn top(self, call: v1::TopRequest) -> Result<v1::TopResponse, Failure> {
+        let _turn = self.take_turn(Permission::Inspect).await?;
+        self.member?.top(self.context, call).await
+    }
+
     async fn create_table(self, call: v1::CreateTableRequest) -> Result<v1::CreateTableResponse, Failure> {
         let member = self.member?;
         let deadline = self.context.deadline;

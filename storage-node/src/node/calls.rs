@@ -8,20 +8,22 @@ use placement::NodeId;
 use proto::failure;
 use proto::internal::{
     AwaitMessagesRequest, BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, ClockRequest, ClockResponse,
-    CompactRangeRequest, DeliverMessagesRequest, DeliverMessagesResponse, DigestRangeRequest,
-    DigestRangeResponse, DigestRef, EndDigestRequest, FindScriptRequest, FindScriptResponse,
-    FlushScriptsRequest, HoldWritesRequest, HoldWritesResponse, InventoryRequest, InventoryResponse,
-    KeepDifferencesRequest, ListClientsRequest, ListClientsResponse, ListSubscriptionsRequest,
-    ListSubscriptionsResponse, MetricsRequest, MetricsResponse, PinStateRequest, PinStateResponse,
-    ReportSubscribersRequest, ReportSubscribersResponse, ResetSlowLogRequest, SaveBucketsRequest,
-    SaveBucketsResponse, SaveChangesRequest, SaveChangesResponse, VerifyFileRequest, VerifyFileResponse,
+    CompactRangeRequest, CopyMetricsRequest, DeliverMessagesRequest, DeliverMessagesResponse,
+    DigestRangeRequest, DigestRangeResponse, DigestRef, EndDigestRequest, FindScriptRequest,
+    FindScriptResponse, FlushScriptsRequest, HoldWritesRequest, HoldWritesResponse, InventoryRequest,
+    InventoryResponse, KeepDifferencesRequest, ListClientsRequest, ListClientsResponse,
+    ListSubscriptionsRequest, ListSubscriptionsResponse, MetricsRequest, MetricsResponse, PinStateRequest,
+    PinStateResponse, ReportSubscribersRequest, ReportSubscribersResponse, ResetSlowLogRequest,
+    SaveBucketsRequest, SaveBucketsResponse, SaveChangesRequest, SaveChangesResponse, VerifyFileRequest,
+    VerifyFileResponse,
 };
 use proto::v1::{
     CheckBackupStoreRequest, CheckBackupStoreResponse, CompactNodeResponse, ListSlowOperationsRequest,
-    ListSlowOperationsResponse, TransferLeadersRequest, TransferLeadersResponse,
+    ListSlowOperationsResponse, TopRequest, TopResponse, TransferLeadersRequest, TransferLeadersResponse,
 };
 
 use super::LEADER_TRANSFER_TIMEOUT;
+use super::wait_sampler::WaitSampler;
 use crate::admin::compaction::Compactor;
 use crate::backup::Saver;
 use crate::control::identity::DataFolder;
@@ -52,6 +54,7 @@ pub struct Handlers {
     pub scripts: Arc<Scripts>,
     pub history: Arc<History>,
     pub slow: Arc<SlowOperations>,
+    pub waits: Arc<WaitSampler>,
     pub clocks: NodeClock,
 }
 
@@ -94,6 +97,11 @@ node_calls! {
     BecomeOnlyVoterRequest -> BecomeOnlyVoterResponse: |node, call| node.groups.become_only_voter(call).await;
     InventoryRequest -> InventoryResponse: |node, _| meta_recovery::inventory(&node.groups, &node.folder).await;
     MetricsRequest -> MetricsResponse: |node, call| Ok(node.history.read(call).await);
+    CopyMetricsRequest -> (): |node, call| {
+        node.history.add_copy(&call.node, &call.step.unwrap_or_default());
+        Ok(())
+    };
+    TopRequest -> TopResponse: |node, call| Ok(node.waits.top(&call));
     ListSlowOperationsRequest -> ListSlowOperationsResponse:
         |node, _| Ok(ListSlowOperationsResponse { operations: node.slow.recent(), missing_nodes: Vec::new() });
     ResetSlowLogRequest -> (): |node, _| {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt as _};
 use placement::{NodeId, NodeState};
-use proto::internal::{MetricsRequest, MetricsResponse};
+use proto::internal::{CopyMetricsRequest, MetricsRequest, MetricsResponse, MetricsStep};
 use proto::v1::{Failure, ListSlowOperationsRequest, ListSlowOperationsResponse, SlowOperation};
-use proto::{Right, failure};
+use proto::{Right, convert, failure};
 
 use super::Member;
 use crate::control::node_calls::NodeCall;
 use crate::router::Context;
-use crate::security::access::Action;
+use crate::security::access::{AccessControl, Action, Caller};
 
 /// The timeout for the response of a node.
 const NODE_TIMEOUT: Duration = Duration::from_millis(800);
@@ -22,6 +22,44 @@ const MAX_PING_SILENCE: Duration = Duration::from_secs(1);
 const MAX_PARALLEL_LARGE_CALLS: usize = 4;
 const MAX_SMALL_REQUEST_BYTES: usize = 64 << 10;
 
+/// Decides what a caller may see of the requests of others.
+pub(super) struct Viewer<'a> {
+    access: &'a AccessControl,
+    caller: &'a Caller,
+}
+
+/// A node that does not respond in time.
+#[derive(Debug)]
+pub struct SilentNode {
+    pub silence: Duration,
+    /// The steps of which another node has a copy.
+    pub copied_steps: Vec<MetricsStep>,
+}
+
+impl<'a> Viewer<'a> {
+    pub fn new(access: &'a AccessControl, caller: &'a Caller) -> Self {
+        Self { access, caller }
+    }
+
+    /// The key may have been cut, so the caller needs the right for all keys that begin with it.
+    pub fn may_read(&self, table: &str, prefix: &[u8]) -> bool {
+        self.may(Action::Keys { table, prefix, right: Right::Read })
+    }
+
+    /// Whether the caller may see the name, the connections and the scripts of a user.
+    pub fn may_see(&self, user: &str) -> bool {
+        user == self.caller.user_name() || self.is_admin()
+    }
+
+    pub fn is_admin(&self) -> bool {
+        self.may(Action::Administer)
+    }
+
+    fn may(&self, action: Action<'_>) -> bool {
+        self.access.knows_rights_of(self.caller) && self.access.policy().check(self.caller, action).is_ok()
+    }
+}
+
 impl Member {
     /// All nodes of the cluster.
     pub fn node_ids(&self) -> Vec<NodeId> {
@@ -30,12 +68,12 @@ impl Member {
         members.map(|node| node.id).collect()
     }
 
-    /// The metrics of these nodes, or for how long a node has been silent that does not respond in time.
+    /// The metrics of these nodes.
     pub fn metrics_of(
         &self,
         nodes: Vec<NodeId>,
         request: MetricsRequest,
-    ) -> impl Stream<Item = (NodeId, Result<MetricsResponse, Duration>)> + Send {
+    ) -> impl Stream<Item = (NodeId, Result<MetricsResponse, SilentNode>)> + Send {
         let silence_of = move |node: NodeId| {
             let silence = self.router.peers().liveness().time_since_response(node);
             // It was never reachable since this process started.
@@ -45,11 +83,40 @@ impl Member {
         let liveness = self.router.peers().liveness();
         let (unresponsive, asked): (Vec<_>, Vec<_>) =
             nodes.into_iter().partition(|node| liveness.is_unresponsive(*node, MAX_PING_SILENCE));
-        stream::iter(unresponsive).map(|node| (node, None)).chain(self.ask_nodes(asked, request)).map(
-            move |(node, response): (NodeId, Option<MetricsResponse>)| {
-                (node, response.ok_or_else(|| silence_of(node)))
-            },
-        )
+        let responses = self.ask_nodes(asked, request.clone());
+        stream::iter(unresponsive).map(|node| (node, None)).chain(responses).then(move |(node, response)| {
+            let request = MetricsRequest { copy_of: convert::node_bytes(node), ..request.clone() };
+            async move {
+                if let Some(response) = response {
+                    return (node, Ok(response));
+                }
+                let keeper = Some(self.keeper_of(node))
+                    .filter(|keeper| !liveness.is_unresponsive(*keeper, MAX_PING_SILENCE));
+                let mut copied_steps = Vec::new();
+                if let Some(keeper) = keeper {
+                    copied_steps = self.ask_node(keeper, &request).await.unwrap_or_default().steps;
+                }
+                (node, Err(SilentNode { silence: silence_of(node), copied_steps }))
+            }
+        })
+    }
+
+    /// Sends a step of this node to another one, which shows it after the loss of this one.
+    pub(super) async fn copy_metrics(&self, step: MetricsStep) {
+        let keeper = self.keeper_of(self.node);
+        if keeper != self.node {
+            self.ask_node(
+                keeper,
+                &CopyMetricsRequest { node: convert::node_bytes(self.node), step: Some(step) },
+            )
+            .await;
+        }
+    }
+
+    /// The nodes form a ring in the order of their IDs.
+    fn keeper_of(&self, node: NodeId) -> NodeId {
+        let nodes = self.node_ids();
+        nodes.iter().find(|other| **other > node).or(nodes.first()).copied().unwrap_or(node)
     }
 
     /// The last slow operations of the cluster, newest first. The keys are missing that the caller may not
@@ -59,7 +126,6 @@ impl Member {
         context: &Context,
         request: ListSlowOperationsRequest,
     ) -> Result<ListSlowOperationsResponse, Failure> {
-        let access = self.router.access();
         let nodes = if request.node.is_empty() {
             self.node_ids()
         } else {
@@ -70,20 +136,11 @@ impl Member {
         let limit = request.limit as usize;
         let responses: Vec<(NodeId, Option<ListSlowOperationsResponse>)> =
             self.ask_nodes(nodes, request).collect().await;
-        let policy = access.policy();
-        let may_read = |operation: &SlowOperation| {
-            let prefix = operation.key.as_deref().unwrap_or_default();
-            let action = Action::Keys { table: &operation.table, prefix, right: Right::Read };
-            access.knows_rights_of(&context.caller) && policy.check(&context.caller, action).is_ok()
-        };
+        let viewer = Viewer::new(self.router.access(), &context.caller);
         let map = self.router.map();
-        let is_admin = access.knows_rights_of(&context.caller)
-            && policy.check(&context.caller, Action::Administer).is_ok();
         let redacted = |mut operation: SlowOperation| {
-            if !may_read(&operation) {
-                operation.key = None;
-            }
-            if !is_admin && operation.user != context.caller.user_name() {
+            operation.key.take_if(|key| !viewer.may_read(&operation.table, key));
+            if !viewer.may_see(&operation.user) {
                 let SlowOperation { script, user, client_address, client_name, .. } = &mut operation;
                 [script, user, client_address, client_name].into_iter().for_each(String::clear);
             }

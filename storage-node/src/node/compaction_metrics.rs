@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use state_machine::engine::StateEngine as _;
-
 use crate::observability::metrics::Registry;
 use crate::storage::RocksState;
 
@@ -36,12 +34,6 @@ pub fn export(registry: &Registry, state: &Arc<RocksState>) {
         "The number of files in level 0 that starts their compaction. It rises while much is written.",
         &[],
         of_state(RocksState::level0_width),
-    );
-    registry.gauge_fn(
-        "trilith_slow_reads",
-        "1 while reads of the state wait for the disk, so that requests prefetch their keys.",
-        &[],
-        of_state(|state| state.has_slow_reads().into()),
     );
     registry.counter_fn(
         "trilith_writes_slowed_total",

@@ -138,18 +138,18 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
 /// Drops expired retry records, and keeps the client sessions of all replicas within their part of the memory.
 /// Each node does so for the partitions that it leads. Compiled schemas take from the same part.
 pub async fn trim_sessions(router: Arc<Router>, memory: MemoryBudget) {
-    let entries = &router.admission().entries;
+    let load = &router.admission().load;
     loop {
         tokio::time::sleep(SESSION_CHECK_INTERVAL).await;
         let map = router.map();
-        entries.schemas.retain(|table, schema| {
+        load.schemas.retain(|table, schema| {
             let values = map.stored_settings(table).and_then(|settings| settings.values.as_ref());
             values.is_some_and(|values| values.schema == schema)
         });
         let groups = router.groups().all();
-        let budget = memory.session_bytes(groups.len(), entries.schemas.used_bytes());
+        let budget = memory.session_bytes(groups.len(), load.schemas.used_bytes());
         let for_new_sessions = budget / NEW_SESSION_DIVISOR;
-        entries.new_session_bytes.store(for_new_sessions / groups.len().max(1) as u64, Ordering::Relaxed);
+        load.new_session_bytes.store(for_new_sessions / groups.len().max(1) as u64, Ordering::Relaxed);
         groups.iter().for_each(|group| group.expire_retry_records());
         if session_bytes(&groups) > budget - for_new_sessions {
             let usage =

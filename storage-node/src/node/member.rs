@@ -21,6 +21,7 @@ use super::calls::Handlers;
 use super::databases::{self, Databases};
 use super::script_caches::ScriptCaches;
 use super::storage_quotas::QuotaSizes;
+use super::wait_sampler::WaitSampler;
 use crate::admin::ClusterAdmin;
 use crate::admin::compaction::Compactor;
 use crate::backup::{Backups, Restorer, Saver};
@@ -219,7 +220,7 @@ impl Member {
             Arc::clone(&scratch),
             Arc::clone(&throttle),
             Arc::clone(&counters),
-            node.admission.pools.clone(),
+            Arc::clone(&node.admission.load),
         );
         peers.removed_nodes().add(identity.lost_nodes.iter().copied());
         let clocks = node.clocks.clone();
@@ -228,8 +229,6 @@ impl Member {
             log: Arc::clone(&log),
             engine: Arc::clone(&engine),
             peers: Arc::clone(&peers),
-            pools: node.admission.pools.clone(),
-            entries: Arc::clone(&node.admission.entries),
             timing: Timing {
                 heartbeat_interval: config.heartbeat_interval,
                 election_timeout_min: config.election_timeout_min,
@@ -261,7 +260,7 @@ impl Member {
         super::memory_metrics::export_replicas(
             node.metrics.registry(),
             &groups,
-            &node.admission.entries.schemas,
+            &node.admission.load.schemas,
         );
         let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
@@ -303,6 +302,7 @@ impl Member {
                 move || History::open(&node.folder.metrics(), node.cipher.as_ref(), node.clocks.wall_ms());
             Arc::new(threads::blocking(open).await)
         };
+        let waits = WaitSampler::new(&node.metrics, Arc::clone(&groups), Arc::clone(&log), Arc::clone(&meta));
         let closing = CancellationToken::new();
         let committed_messages =
             CommittedMessages::new(Arc::clone(&node.channels), Arc::clone(&router), closing.clone());
@@ -326,6 +326,7 @@ impl Member {
             scripts,
             history: Arc::clone(&history),
             slow: Arc::clone(&node.slow),
+            waits: Arc::clone(&waits),
         });
         let node_calls = Arc::new(NodeCalls { node: id, meta_client: Arc::clone(&meta_client), local });
         let backups = Backups::new(
@@ -376,6 +377,7 @@ impl Member {
         member.start_control(node, map_refresh);
         backups.start(&member.tasks);
         member.tasks.spawn("scrub", scrubber.run());
+        member.tasks.spawn("wait sampler", waits.run());
         member
             .tasks
             .spawn("subscriber reports", Arc::clone(&member).report_subscribers(Arc::clone(&node.channels)));

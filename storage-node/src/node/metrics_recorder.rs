@@ -40,8 +40,8 @@ impl Member {
             let now_ms = node.clocks.wall_ms();
             let end_ms = (now_ms + 1).next_multiple_of(STEP_MS);
             tokio::time::sleep(Duration::from_millis(end_ms - now_ms)).await;
-            let step = self.measure(&node, &mut counters);
-            self.history.add(MetricsStep { end_ms, ..step });
+            let step = self.history.add(MetricsStep { end_ms, ..self.measure(&node, &mut counters) });
+            self.copy_metrics(step).await;
         }
     }
 
@@ -63,7 +63,7 @@ impl Member {
             counters.partitions.insert(group.group, now);
         }
 
-        let load = self.meta.own_report().load.unwrap_or_default();
+        let load = self.meta.own_load();
         let syncs = self.log.metrics().fsync_seconds().counts();
         let usage = NodeUsage {
             processor_used_ms: load.processor_used_ms.saturating_sub(counters.processor_used_ms),

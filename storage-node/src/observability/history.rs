@@ -6,6 +6,8 @@
 //! ```
 //!
 //! Only requests for older steps read the files, so a disk that hangs does not hide the last hour.
+//!
+//! A node also has a copy of the last hour of one other node, in memory. It is read after the loss of that node.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -47,13 +49,15 @@ const MAX_TABLE_BYTES: usize = 22 << 10;
 #[derive(Debug)]
 pub struct History {
     recent: Mutex<RecentSteps>,
+    /// The ID of another node, and its steps.
+    copy: Mutex<(Bytes, RecentSteps)>,
     /// Notified when a step was added.
     added: Notify,
     files: Arc<Files>,
 }
 
 /// The steps in memory.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct RecentSteps {
     /// The end of each step, and the encoded step, oldest first.
     steps: VecDeque<(u64, Bytes)>,
@@ -86,17 +90,32 @@ impl History {
         if let Err(error) = read {
             tracing::warn!(%error, "cannot read the metrics of the last hour");
         }
-        Self { recent: Mutex::new(recent), added: Notify::new(), files: Arc::new(files) }
+        Self {
+            recent: Mutex::new(recent),
+            copy: Mutex::default(),
+            added: Notify::new(),
+            files: Arc::new(files),
+        }
     }
 
-    /// Adds a step that has just ended.
-    pub fn add(&self, mut step: MetricsStep) {
+    /// Adds a step that has just ended. Returns the part of it that is kept.
+    pub fn add(&self, mut step: MetricsStep) -> MetricsStep {
         keep_busiest(&mut step);
         let mut recent = self.recent.lock();
         recent.recorded_until_ms = step.end_ms;
         recent.add(&step);
         drop(recent);
         self.added.notify_one();
+        step
+    }
+
+    /// Adds a step of another node. The steps of any third node are dropped.
+    pub fn add_copy(&self, node: &[u8], step: &MetricsStep) {
+        let mut copy = self.copy.lock();
+        if copy.0 != node {
+            *copy = (Bytes::copy_from_slice(node), RecentSteps::default());
+        }
+        copy.1.add(step);
     }
 
     /// Writes new steps to the files while the disk has space for them. If a write takes long, the next one
@@ -125,9 +144,11 @@ impl History {
 
     /// The steps in a period.
     pub async fn read(&self, request: MetricsRequest) -> MetricsResponse {
-        let (recorded_until_ms, recent) = {
-            let recent = self.recent.lock();
-            (recent.recorded_until_ms, recent.steps.iter().cloned().collect::<Vec<_>>())
+        let steps_of = |recent: &RecentSteps| (recent.recorded_until_ms, Vec::from(recent.steps.clone()));
+        let (recorded_until_ms, recent) = match &*self.copy.lock() {
+            _ if request.copy_of.is_empty() => steps_of(&self.recent.lock()),
+            (node, copy) if *node == request.copy_of => steps_of(copy),
+            _ => return MetricsResponse::default(),
         };
         let hour_ago_ms = recorded_until_ms.saturating_sub(SHORT_PERIOD_MS);
         // Long steps up to this one are read from the files.

@@ -23,6 +23,9 @@ pub use operations::{InFlight, Operation, Operations, Outcome, TableMetrics, Tab
 pub use prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 pub use registry::Registry;
 
+use super::request_sample::RequestSample;
+use super::waits::Waits;
+
 pub mod commands;
 mod histogram;
 mod lag;
@@ -54,12 +57,10 @@ pub struct Metrics {
     pub entries_applied: Counter,
     /// Elections that a replica of this node won.
     pub leaderships_won: Counter,
-    /// Requests that were rejected because the write queue was full, or the processors were overloaded.
-    pub writes_rejected_overload: Counter,
-    /// Writes that were rejected because a disk was nearly full.
-    pub writes_rejected_disk: Counter,
-    /// Requests that were rejected because of a quota of their table.
-    pub rejected_by_quota: Counter,
+    /// The waits and rejections of requests.
+    pub waits: Waits,
+    /// It has names of keys, and so is not published.
+    pub requests: RequestSample,
     /// Replicas on this node, including that of the meta group.
     pub replicas: Gauge,
     /// Replicas on this node that are leaders.
@@ -125,18 +126,8 @@ impl Metrics {
                 "trilith_leaderships_won_total",
                 "Elections won by replicas of this node.",
             ),
-            writes_rejected_overload: counter(
-                "trilith_writes_rejected_overload_total",
-                "Requests rejected because the write queue was full, or the processors were overloaded.",
-            ),
-            writes_rejected_disk: counter(
-                "trilith_writes_rejected_disk_total",
-                "Writes rejected because a disk was nearly full.",
-            ),
-            rejected_by_quota: counter(
-                "trilith_requests_rejected_quota_total",
-                "Requests rejected because of a quota of their table.",
-            ),
+            waits: Waits::new(&registry),
+            requests: RequestSample::default(),
             replicas: gauge("trilith_replicas", "Replicas on this node."),
             leaders: gauge("trilith_leaders", "Replicas on this node that are leaders."),
             expired_keys: gauge(
@@ -168,7 +159,7 @@ impl Metrics {
             ),
             state_flush_seconds: registry.register(
                 "trilith_state_flush_seconds",
-                "Duration of state flushes before the Raft log is purged.",
+                "Duration of the flushes of the state that shorten a replay of the Raft log.",
                 &[],
                 Histogram::default(),
             ),

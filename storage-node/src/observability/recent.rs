@@ -9,11 +9,14 @@ use state_machine::meta::problems::MIN_OPERATIONS;
 use tokio::time::Instant;
 
 use super::metrics::{Metrics, TableTotals};
+use super::waits::WaitCause;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SHORT_WINDOW: Duration = Duration::from_secs(10);
 /// The window for tables with fewer than [`MIN_OPERATIONS`] in the short one.
 const LONG_WINDOW: Duration = Duration::from_secs(30);
+/// Their rejections mean that clients write faster than the node can.
+const REJECTING_LIMITS: [WaitCause; 2] = [WaitCause::Overload, WaitCause::PendingWrites];
 
 /// The totals at the beginning of the windows, oldest first.
 #[derive(Debug, Default)]
@@ -36,7 +39,7 @@ impl RecentOperations {
         let current = Sample {
             at: now,
             tables: tables.map(|table| (table.reported_name().to_owned(), table.totals())).collect(),
-            rejected_writes: metrics.writes_rejected_overload.get(),
+            rejected_writes: REJECTING_LIMITS.iter().map(|limit| metrics.waits[*limit].rejections()).sum(),
         };
         let short = self.start_of(SHORT_WINDOW, now);
         let long = self.start_of(LONG_WINDOW, now);
@@ -44,7 +47,9 @@ impl RecentOperations {
             let recent = since(short, table, totals);
             if recent.completed < MIN_OPERATIONS { since(long, table, totals) } else { recent }
         });
-        let reports = reports.filter(|report| report.completed > 0 || report.succeeded > 0).collect();
+        let mut reports: Vec<_> =
+            reports.filter(|report| report.completed > 0 || report.succeeded > 0).collect();
+        metrics.requests.complete_reports(&mut reports);
         let rejects = current.rejected_writes > short.map_or(0, |sample| sample.rejected_writes);
         if self.samples.back().is_none_or(|last| now.duration_since(last.at) >= SAMPLE_INTERVAL) {
             self.samples.push_back(current);
@@ -71,6 +76,7 @@ fn since(start: Option<&Sample>, table: &str, totals: &TableTotals) -> Operation
         failed: totals.failed.saturating_sub(before.failed),
         slow: totals.slow.saturating_sub(before.slow),
         succeeded: totals.succeeded,
+        ..OperationsReport::default()
     }
 }
 
@@ -118,7 +124,7 @@ mod tests {
         let mut recent = RecentOperations::default();
         let mut rejects = |seconds| recent.update(&metrics, began + Duration::from_secs(seconds)).1;
         assert!(!rejects(0));
-        metrics.writes_rejected_overload.inc();
+        metrics.waits[WaitCause::PendingWrites].count_rejections(1);
         assert!(rejects(1));
         assert!(rejects(6));
         rejects(11);

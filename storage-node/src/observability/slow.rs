@@ -60,15 +60,9 @@ pub struct SlowOperation<'a> {
     pub attempts: u32,
     /// The node that the operation was forwarded to.
     pub forwarded_to: Option<String>,
-    pub redis: RedisCall<'a>,
-}
-
-/// A Redis command and its sender. What does not apply is empty.
-#[derive(Debug, Default)]
-pub struct RedisCall<'a> {
+    /// The Redis command, and the digest of its script. What does not apply is empty.
     pub command: &'static str,
-    /// The digest of its script.
-    pub script: String,
+    pub script: &'a str,
     pub user: &'a str,
     pub client_address: &'a str,
     pub client_name: String,
@@ -108,7 +102,7 @@ impl SlowOperations {
     }
 
     /// Whether slow operations are recorded.
-    pub fn is_on(&self) -> bool {
+    fn is_on(&self) -> bool {
         self.threshold_micros.load(Ordering::Relaxed) != u64::MAX
     }
 
@@ -173,11 +167,11 @@ impl SlowOperation<'_> {
             waited_us: micros(self.waited),
             attempts: self.attempts,
             forwarded_to: self.forwarded_to.clone().unwrap_or_default(),
-            command: self.redis.command.to_owned(),
-            script: self.redis.script.clone(),
-            user: self.redis.user.to_owned(),
-            client_address: self.redis.client_address.to_owned(),
-            client_name: self.redis.client_name.clone(),
+            command: self.command.to_owned(),
+            script: self.script.to_owned(),
+            user: self.user.to_owned(),
+            client_address: self.client_address.to_owned(),
+            client_name: self.client_name.clone(),
         }
     }
 }
@@ -187,11 +181,11 @@ fn log(slow: &SlowOperation<'_>) {
     tracing::warn!(
         protocol = slow.protocol.label(),
         operation = slow.operation.label(),
-        command = if_present(slow.redis.command),
-        script = if_present(&slow.redis.script),
-        user = if_present(slow.redis.user),
-        client = if_present(slow.redis.client_address),
-        client_name = if_present(&slow.redis.client_name),
+        command = if_present(slow.command),
+        script = if_present(slow.script),
+        user = if_present(slow.user),
+        client = if_present(slow.client_address),
+        client_name = if_present(&slow.client_name),
         table = slow.table,
         key = shorten_key(slow.key),
         bytes = slow.bytes,
@@ -275,7 +269,11 @@ mod tests {
             waited: Duration::ZERO,
             attempts: 1,
             forwarded_to: None,
-            redis: RedisCall::default(),
+            command: "",
+            script: "",
+            user: "",
+            client_address: "",
+            client_name: String::new(),
         });
     }
 

@@ -34,7 +34,9 @@ use super::proposals::{CommandServices, Proposals, ProposeError};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine, meta_of};
 use super::timers::Timers;
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig};
-use crate::memory::{Pools, Purpose, Reservation, UserId};
+use crate::admission::Load;
+use crate::memory::{Purpose, Reservation, UserId};
+use crate::observability::waits::WaitCause;
 use crate::seams::simulation;
 use crate::storage::prefetch::Prefetch;
 
@@ -130,8 +132,8 @@ pub struct Group {
     /// The number of reads that this replica has served.
     reads: AtomicU64,
     pub operations: BucketCounters,
-    /// Those of the node.
-    pub pools: Pools,
+    /// That of the node.
+    pub load: Arc<Load>,
     flushed: Arc<Mutex<Option<FlushPoint>>>,
     retention: Mutex<Retention>,
     proposals: Arc<Proposals>,
@@ -261,8 +263,10 @@ impl Group {
         let reads = || self.applied.descriptor().map(reads);
         let prefetch = Prefetch::plan(&self.engine, || self.applied.progress(), reads)?;
         let holder = user.holder(purpose(self.applied.descriptor()?.table));
-        let pool = Arc::clone(&self.pools.evaluations);
-        Some(Box::pin(async move { prefetch.run(&pool, holder).await }))
+        let load = Arc::clone(&self.load);
+        Some(Box::pin(async move {
+            load.waits[WaitCause::Disk].wait(prefetch.run(&load.pools.evaluations, holder)).await;
+        }))
     }
 
     fn prefetch_for(&self, proposal: &Proposal) -> Option<BoxFuture<'static, ()>> {
@@ -297,7 +301,8 @@ impl Group {
         }
         let leadership = Arc::clone(&self.leadership);
         let check = move || confirm(leadership.clone());
-        self.barrier.pass(check).await.unwrap_or(Err(GroupError::Unavailable))
+        let passed = self.load.waits[WaitCause::Replication].wait(self.barrier.pass(check));
+        passed.await.unwrap_or(Err(GroupError::Unavailable))
     }
 
     /// Whether the lease covers a read that was made just before this call. This replica must be

@@ -45,9 +45,7 @@ use super::network::peers::Peers;
 use super::network::snapshot_files::ReceivedFiles;
 use super::raft_state_machine;
 use super::timers::ticker::Ticker;
-use crate::admission::EntryLimits;
 use crate::config::processor_limit::usable_processors;
-use crate::memory::Pools;
 use crate::observability::metrics::Metrics;
 use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
@@ -85,8 +83,6 @@ pub struct Parts {
     pub engine: Arc<dyn StateEngine>,
     /// The connections to other nodes.
     pub peers: Arc<Peers>,
-    pub pools: Pools,
-    pub entries: Arc<EntryLimits>,
     /// The timing of heartbeats and elections.
     pub timing: Timing,
     /// The clock for the timestamps of entries.
@@ -215,8 +211,7 @@ impl Groups {
             timing: self.parts.timing,
             processors: if simulation::is_active() { 1.0 } else { usable_processors() },
             liveness: Arc::clone(self.parts.peers.liveness()),
-            entries: Arc::clone(&self.parts.entries),
-            requests: Arc::clone(&self.parts.pools.requests),
+            load: Arc::clone(self.parts.peers.load()),
         };
         let groups = Arc::downgrade(self);
         self.tasks.lock().spawn(ticker.run(move |test| Some(groups.upgrade()?.matching(test))));
@@ -366,7 +361,10 @@ impl Groups {
     pub async fn flush_state(&self) -> StateResult<()> {
         self.all().iter().for_each(|group| group.applied().reset_replay_reads());
         let engine = Arc::clone(&self.parts.engine);
-        threads::blocking(move || engine.flush()).await
+        let began = clock::now();
+        threads::blocking(move || engine.flush()).await?;
+        self.parts.metrics.state_flush_seconds.record(began.elapsed());
+        Ok(())
     }
 
     /// Flushes the state and purges the logs up to there. Returns the number of groups.

@@ -2,7 +2,7 @@
 //!
 //! While an entry is in flight, new commands are queued, and become the next entry together. So an idle
 //! group responds at once, and a busy group writes large entries. Over a slow network, the next entry
-//! does not wait for the result: see [`pacer`]. Entries are proposed in the order of the commands, unless
+//! does not wait for the result: see [`latency`]. Entries are proposed in the order of the commands, unless
 //! a user delays others: see [`turns`].
 //!
 //! Writes are not logged. The leader evaluates them first, and the entry has their effects: see [`evaluation`].
@@ -32,19 +32,18 @@ use self::turns::Turns;
 use super::group::RaftHandle;
 use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
 use crate::memory::{Pool, Reservation, UserId, reserve_result};
+use crate::observability::waits::WaitCause;
 use crate::seams::clock;
 
 mod decision;
 mod evaluation;
-mod pacer;
+mod latency;
 mod proposer;
 mod turns;
+mod waits;
 
 pub use evaluation::EvaluationDriver;
 pub use proposer::Proposer;
-
-/// The maximum size of an entry with more than one command.
-const MAX_ENTRY_BYTES: usize = 1 << 20;
 
 /// Without a majority, an entry stays in flight. Commands that wait behind it for this long are rejected: their
 /// clients have given up, and they occupy memory that writes to other partitions need.
@@ -94,6 +93,7 @@ struct QueuedProposal {
     added_age: Duration,
     /// The memory of the write of a client, until it has a result.
     reservation: Option<Arc<Reservation>>,
+    _counted: Arc<()>,
 }
 
 impl QueuedProposal {
@@ -156,6 +156,10 @@ pub struct Proposals {
     filled: Notify,
     /// An entry has its result.
     completed: Notify,
+    /// Each proposal has a clone until it has a result.
+    pending: Arc<()>,
+    /// What the proposer does or waits for, unless that is an entry in flight.
+    activity: Mutex<Option<WaitCause>>,
 }
 
 #[derive(Default)]
@@ -285,6 +289,7 @@ impl Proposals {
             services,
             added_age: Duration::ZERO,
             reservation,
+            _counted: Arc::clone(&self.pending),
         };
         queue.bytes += bytes;
         queue.commands.push_back(queued);
@@ -500,6 +505,8 @@ mod tests {
     use proto::internal::{PartitionRequest, Retry};
     use proto::v1::{GetResponse, Item, PutRequest};
     use state_machine::partition::sessions::{Sessions, Verdict};
+
+    use state_machine::sizes::MAX_ENTRY_BYTES;
 
     use super::*;
     use crate::memory::Purpose;

@@ -25,7 +25,6 @@ use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, Progress};
 
 pub use self::applied_state::AppliedState;
-use super::apply_turn::ApplyTurn;
 use super::entry::without_commands;
 use super::groups::{Ownership, SplitChildren, descriptor_in};
 use super::health::{Health, PinnedEntry};
@@ -35,9 +34,9 @@ use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::type_config::{
     Entry, EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
-use crate::admission::RecentWrites;
 use crate::admission::fair_share::MIN_SHARED_BYTES;
-use crate::memory::{Holder, Pools, Purpose, UserId};
+use crate::admission::{ApplyTurn, Load};
+use crate::memory::{Holder, Purpose, UserId};
 use crate::observability::metrics::Counter;
 use crate::seams::{clock, fatal, threads};
 use crate::storage::prefetch::Prefetch;
@@ -75,7 +74,7 @@ pub struct StateMachine {
     /// False while the log is replayed at the start of the replica.
     started: Arc<AtomicBool>,
     entries_applied: Counter,
-    recent_writes: Arc<RecentWrites>,
+    load: Arc<Load>,
     suspect_entries: u32,
     /// The large changes of the last entry, if that was small: a delta, or a move of items. The next one waits for them.
     unpaced_bytes: usize,
@@ -83,8 +82,6 @@ pub struct StateMachine {
     split_children: Option<Arc<SplitChildren>>,
     ownership: Ownership,
     log: Option<LogStore>,
-    /// The memory for prefetches.
-    pools: Pools,
 }
 
 type PendingResponse = (ApplyResponder<TypeConfig>, Vec<CommandResult>);
@@ -108,13 +105,12 @@ impl StateMachine {
             flushed: Arc::default(),
             started: Arc::default(),
             entries_applied: Counter::default(),
-            recent_writes: Arc::default(),
+            load: Arc::default(),
             suspect_entries: 0,
             unpaced_bytes: 0,
             split_children: None,
             ownership: Ownership::default(),
             log: None,
-            pools: Pools::default(),
         })
     }
 
@@ -133,13 +129,10 @@ impl StateMachine {
         self.log = Some(log);
     }
 
-    pub fn set_pools(&mut self, pools: Pools) {
-        self.pools = pools;
-    }
-
-    /// Records the applied entries there from now on.
-    pub fn set_counters(&mut self, entries_applied: Counter, recent_writes: Arc<RecentWrites>) {
-        (self.entries_applied, self.recent_writes) = (entries_applied, recent_writes);
+    /// Shares the limits of the node, and counts the applied entries.
+    pub fn set_load(&mut self, load: Arc<Load>, entries_applied: Counter) {
+        self.load = load;
+        self.entries_applied = entries_applied;
     }
 
     /// The applied state, for the rest of the node.
@@ -205,7 +198,8 @@ impl StateMachine {
         let mut pending = Vec::new();
         let mut applied = 0;
         let mut bytes = 0;
-        let mut turn = ApplyTurn::default();
+        let load = Arc::clone(&self.load);
+        let mut turn = ApplyTurn::new(&load);
         let mut reader = self.log.as_ref().map(LogStore::command_reader);
         let mut prefetched_entries = 0_usize;
         if let GroupState::Partition(partition) = &mut self.state {
@@ -233,7 +227,7 @@ impl StateMachine {
                     self.write_pending(&mut pending)?;
                     turn.release();
                     // Proposers hold memory of this pool while they wait for the apply.
-                    prefetch.run_with_free_memory(&self.pools.evaluations, holder).await;
+                    prefetch.run_with_free_memory(&self.load.pools.evaluations, holder).await;
                 }
             }
             let paced_bytes = size + std::mem::take(&mut self.unpaced_bytes);
@@ -292,7 +286,7 @@ impl StateMachine {
         self.entries_applied.inc_by(applied);
         self.applied.count(applied, bytes);
         if let Some(owned) = self.state.descriptor().filter(|_| bytes > 0) {
-            self.recent_writes.record(owned.table, clock::now());
+            self.load.recent_writes.record(owned.table, clock::now());
         }
         self.write(&mut pending)
     }

@@ -21,6 +21,7 @@ use super::request_metrics::{self, Attempts};
 use super::retry;
 use crate::admission::{Demand, Permit};
 use crate::memory::UserId;
+use crate::observability::waits::WaitCause;
 use crate::raft::Group;
 use crate::raft::network::forward::ForwardError;
 use crate::seams::{clock, runtime};
@@ -168,7 +169,7 @@ impl Router {
                 if context.remaining() <= delay {
                     return Err(failure::no_leader_in_time(partition));
                 }
-                tokio::time::sleep(delay).await;
+                self.parts.metrics.waits[WaitCause::Election].wait(tokio::time::sleep(delay)).await;
                 delay_ms = (delay_ms * 2).min(MAX_RETRY_DELAY_MS);
             }
             retries += 1;

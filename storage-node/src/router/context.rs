@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proto::v1::Failure;
+use proto::v1::{Failure, TopRow};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
@@ -19,6 +19,9 @@ use crate::security::access::{AccessControl, Action, Caller};
 
 /// Timeout of a request without a deadline.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+pub const TIMEOUT_HEADER: &str = "grpc-timeout";
+/// The name of a client is cut after this many characters.
+pub const MAX_NAME_CHARACTERS: usize = 64;
 /// A client that has closed only its side looks as if it had left. So its read may still take this long.
 const HALF_CLOSED_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -34,13 +37,14 @@ pub struct Context {
     pub deadline: Instant,
     /// The trace of the request.
     pub trace: Trace,
-    /// Absent in protocols that drop the request of a client that leaves.
+    /// Absent for requests of the node itself.
     pub client: Option<ClientPresence>,
     /// The first operations of the request, which rate limits have counted already with an earlier one.
     pub counted_operations: usize,
 }
 
-/// The client of a connection, and whether it still waits for its request. Clones share the state.
+/// The client of a connection, and whether it still waits for its request. Only Redis reports that: the other
+/// protocols drop the request of a client that leaves. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct ClientPresence(Arc<ClientState>);
 
@@ -48,7 +52,7 @@ pub struct ClientPresence(Arc<ClientState>);
 struct ClientState {
     has_left: AtomicBool,
     address: String,
-    /// The name that the client has given to its connection.
+    /// The name that the client has given to its connection, or its user agent.
     name: Mutex<String>,
 }
 
@@ -69,6 +73,17 @@ impl ClientPresence {
         *self.0.name.lock() = name;
     }
 
+    /// The sender of a request, for the sample of requests.
+    pub fn describe(&self, protocol: Protocol, caller: &Caller) -> TopRow {
+        TopRow {
+            protocol: protocol.label().to_owned(),
+            user: Some(caller.user_name().to_owned()),
+            client_address: self.address().rsplit_once(':').map_or_default(|(host, _)| host.to_owned()),
+            client_name: self.0.name.lock().chars().take(MAX_NAME_CHARACTERS).collect(),
+            ..TopRow::default()
+        }
+    }
+
     pub fn set_left(&self, has_left: bool) {
         self.0.has_left.store(has_left, Ordering::Relaxed);
     }
@@ -80,13 +95,10 @@ impl ClientPresence {
 }
 
 impl Context {
-    /// The context of a gRPC request. Its deadline is slightly earlier than the caller's, so that
-    /// the response arrives in time.
+    /// The context of a gRPC request.
     pub fn from_metadata(metadata: &MetadataMap, caller: Caller) -> Self {
-        let timeout =
-            metadata.get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse_timeout);
-        let timeout = timeout.map_or(DEFAULT_TIMEOUT, |timeout| timeout.mul_f64(0.95));
-        Self::with_timeout(Protocol::Grpc, timeout, caller)
+        let timeout = metadata.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok());
+        Self::with_timeout(Protocol::Grpc, grpc_timeout(timeout), caller)
     }
 
     /// The context of a caller that waits for `timeout`.
@@ -153,6 +165,12 @@ impl Context {
     pub fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(clock::now())
     }
+}
+
+/// The timeout of a gRPC call with this header. It is slightly shorter than the caller's, so that the response arrives
+/// in time.
+pub fn grpc_timeout(header: Option<&str>) -> Duration {
+    header.and_then(parse_timeout).map_or(DEFAULT_TIMEOUT, |timeout| timeout.mul_f64(0.95))
 }
 
 /// Parses the header `grpc-timeout`: at most eight digits and a unit.

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::local::{self, LocalError, PendingResult};
 use super::operations::Router;
 use crate::admission::Permit;
+use crate::observability::waits::WaitCause;
 use crate::raft::Group;
 
 impl Router {
@@ -32,10 +33,11 @@ impl Router {
         let may_write = request.is_write() || request.execute().is_some();
         let no_space = may_write.then(|| self.no_space(group)).flatten();
         if let Some(NoSpace { failure, .. }) = no_space.as_ref().filter(|_| request.may_grow()) {
-            match failure.reason() {
-                Reason::StorageQuota => self.parts.metrics.rejected_by_quota.inc(),
-                _ => self.parts.metrics.writes_rejected_disk.inc(),
+            let limit = match failure.reason() {
+                Reason::StorageQuota => WaitCause::StorageQuota,
+                _ => WaitCause::DiskReserve,
             };
+            self.parts.metrics.waits[limit].count_rejections(1);
             // The evaluation would reject it too, but that takes a log entry.
             if !may_succeed_in_part(&request) {
                 return std::future::ready(Err(LocalError::Failed(failure.clone()))).boxed();

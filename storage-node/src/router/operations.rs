@@ -309,7 +309,7 @@ impl Router {
                 .boxed()
         } else {
             let prepared = Arc::new(prepared);
-            metrics.keep_commands(&prepared, context);
+            metrics.keep_commands(&prepared);
             if prepared.script_digests.is_empty() {
                 self.begin_routed(context, prepared)
             } else {

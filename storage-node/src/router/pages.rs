@@ -141,7 +141,7 @@ impl Router {
             true => Err(failure::shutting_down()),
             false => self.read_consistent_page(&child, read).await,
         };
-        metrics.end_page(page.as_ref().err());
+        metrics.end_page(&page);
         page
     }
 

@@ -1,4 +1,4 @@
-//! Metrics, slow-operation log and trace span of one request, from its arrival to its response.
+//! Metrics, slow-operation log, sample and trace span of one request, from its arrival to its response.
 
 use std::borrow::Cow;
 use std::slice;
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::NodeId;
-use prost::Message as _;
-use proto::internal::{ExecuteRequest, ExecuteResponse, PartitionRequest, PartitionResponse, TraceContext};
-use proto::v1::{Failure, Reason};
-use proto::{Code, ResultKind};
+use prost::Message;
+use proto::internal::{ExecuteResponse, PartitionRequest, PartitionResponse, TraceContext};
+use proto::v1::{Failure, QueryResponse, Reason};
+use proto::{Code, OperationKind, ResultKind};
 use state_machine::partition::execution;
 use tokio::time::Instant;
 
@@ -25,10 +25,13 @@ use crate::observability::Protocol;
 use crate::observability::metrics::{
     InFlight, Operation as OperationLabel, Outcome as OutcomeLabel, TableMetrics,
 };
-use crate::observability::slow::{RedisCall, SlowOperation};
+use crate::observability::slow::SlowOperation;
 use crate::observability::traces::Span;
 use crate::raft::Group;
-use crate::seams::clock;
+use crate::seams::{clock, runtime};
+use crate::security::access::Caller;
+
+mod sampling;
 
 /// What is recorded about a request until it ends.
 pub(super) struct RequestMetrics {
@@ -38,9 +41,13 @@ pub(super) struct RequestMetrics {
     kind: OperationLabel,
     /// The operations of a non-atomic batch, which are counted one by one.
     parts: Vec<OperationLabel>,
-    /// The first key and the size. Only set if slow operations are logged.
+    caller: Caller,
+    client: Option<ClientPresence>,
+    /// The first key and the size.
     key: Bytes,
     bytes: usize,
+    /// The key of a random operation, if there are several.
+    sampled_key: Option<Bytes>,
     began: Instant,
     /// The request waits for a deletion, so its time is no latency.
     waits: bool,
@@ -53,9 +60,16 @@ pub(super) struct RequestMetrics {
 /// A request with Redis commands.
 struct RedisCommands {
     prepared: Arc<PreparedOperation>,
-    client: Option<ClientPresence>,
     /// The index of the command that the slow log names.
     slowest: usize,
+}
+
+#[derive(Clone, Copy)]
+struct RedisCommand<'a> {
+    name: &'static str,
+    key: &'a [u8],
+    /// The digest of its script, if it has one.
+    script: &'a str,
 }
 
 /// The attempts at an operation.
@@ -76,16 +90,16 @@ impl RequestMetrics {
         match (request.operation(), request.execute()) {
             (Some(batch), _) if batch.may_span_partitions() => {
                 metrics.parts = batch.inner().map(operation_label).collect();
+                let sampled = batch.inner().nth(random_position(metrics.parts.len()));
+                metrics.sampled_key = sampled.and_then(OperationKind::first_key).cloned();
             }
             (_, Some(execute)) if !execute.atomic && execute.commands.len() > 1 => {
                 metrics.parts = execute.commands.iter().map(command_label).collect();
             }
             (operation, _) => metrics.waits = operation.and_then(awaited_key).is_some(),
         }
-        if router.parts.slow.is_on() {
-            metrics.key = request.first_key().cloned().unwrap_or_default();
-            metrics.bytes = request.encoded_len();
-        }
+        metrics.key = request.first_key().cloned().unwrap_or_default();
+        metrics.bytes = request.encoded_len();
         metrics
     }
 
@@ -93,10 +107,8 @@ impl RequestMetrics {
     pub fn page(router: &Arc<Router>, read: &impl PagedRead, context: &Context) -> Self {
         let (table, key) = read.target();
         let mut metrics = Self::new(router, table, OperationLabel::Scan, context);
-        if router.parts.slow.is_on() {
-            metrics.key = Bytes::copy_from_slice(key);
-            metrics.bytes = read.encoded_len();
-        }
+        metrics.key = Bytes::copy_from_slice(key);
+        metrics.bytes = read.encoded_len();
         metrics
     }
 
@@ -112,8 +124,11 @@ impl RequestMetrics {
             protocol,
             kind,
             parts: Vec::new(),
+            caller: context.caller.clone(),
+            client: context.client.clone(),
             key: Bytes::new(),
             bytes: 0,
+            sampled_key: None,
             began: clock::now(),
             waits: false,
             commands: None,
@@ -129,27 +144,29 @@ impl RequestMetrics {
     }
 
     /// Keeps a request until its end, if it has Redis commands.
-    pub fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>, context: &Context) {
+    pub fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>) {
         if prepared.request.execute().is_some() {
             let prepared = Arc::clone(prepared);
-            self.commands = Some(RedisCommands { prepared, client: context.client.clone(), slowest: 0 });
+            self.commands = Some(RedisCommands { prepared, slowest: 0 });
         }
     }
 
     /// Records the result.
     pub fn end(mut self, outcome: &PartitionResponse, attempts: Attempts) {
+        let took = self.began.elapsed();
         if let Some(response) = outcome.execute()
             && response.blocked.is_none()
         {
-            self.record_commands(response);
+            self.record_commands(response, took);
         }
+        self.sample(outcome, took);
         match (outcome.result(), outcome.execute()) {
             (Some(ResultKind::Batch(batch)), _) if !self.parts.is_empty() => {
                 for (kind, result) in self.parts.iter().zip(&batch.results) {
                     let result = result.result.as_ref().map_or(OutcomeLabel::Failed, result_label);
                     self.table.count(self.protocol, *kind, result);
                 }
-                self.record_duration(OutcomeLabel::Done, attempts);
+                self.record_duration(OutcomeLabel::Done, attempts, took);
             }
             (Some(ResultKind::Exists(_)), _) if self.waits => {
                 self.table.count(self.protocol, self.kind, OutcomeLabel::Done);
@@ -161,53 +178,61 @@ impl RequestMetrics {
                 for (kind, reply) in self.parts.iter().zip(&response.replies) {
                     self.table.count(self.protocol, *kind, reply_label(reply));
                 }
-                self.record_duration(OutcomeLabel::Done, attempts);
+                self.record_duration(OutcomeLabel::Done, attempts, took);
             }
-            _ => self.finish(outcome_label(outcome), attempts),
+            _ => self.finish(outcome_label(outcome), attempts, took),
         }
     }
 
     /// Records the result of a page.
-    pub fn end_page(self, failure: Option<&Failure>) {
-        self.finish(failure.map_or(OutcomeLabel::Done, failure_label), Attempts::default());
+    pub fn end_page(self, page: &Result<QueryResponse, Failure>) {
+        let took = self.began.elapsed();
+        self.sample_operation(page.as_ref().map_or(0, Message::encoded_len), took, 0);
+        self.finish(page.as_ref().err().map_or(OutcomeLabel::Done, failure_label), Attempts::default(), took);
     }
 
-    fn record_commands(&mut self, response: &ExecuteResponse) {
+    fn record_commands(&mut self, response: &ExecuteResponse, took: Duration) {
         self.table.commands.count_lookups(response.hits, response.misses);
         let Some(commands) = &mut self.commands else { return };
         commands.slowest = response.slowest_command as usize;
         for (digest, reply) in commands.prepared.script_digests.iter().zip(&response.replies) {
             if let Some(digest) = digest.as_ref().filter(|_| !reply.starts_with(b"-NOSCRIPT")) {
-                self.router.parts.metrics.operations.scripts.of(digest).add(1, self.began.elapsed());
+                self.router.parts.metrics.operations.scripts.of(digest).add(1, took);
             }
         }
     }
 
-    fn finish(self, outcome: OutcomeLabel, attempts: Attempts) {
+    fn finish(self, outcome: OutcomeLabel, attempts: Attempts, took: Duration) {
         self.table.count(self.protocol, self.kind, outcome);
-        self.record_duration(outcome, attempts);
+        self.record_duration(outcome, attempts, took);
     }
 
-    fn record_duration(mut self, outcome: OutcomeLabel, attempts: Attempts) {
-        let took = self.began.elapsed();
+    fn record_duration(mut self, outcome: OutcomeLabel, attempts: Attempts, took: Duration) {
         let Parts { metrics, slow, .. } = &self.router.parts;
         metrics.operations.record_duration(self.protocol, self.kind, took);
         let operations = if self.parts.is_empty() { slice::from_ref(&self.kind) } else { &self.parts };
         self.table.record_duration(operations, took);
-        slow.record(self.protocol, took, || SlowOperation {
-            protocol: self.protocol,
-            operation: self.kind,
-            table: self.table.name(),
-            key: self.commands.as_ref().map_or(&self.key, RedisCommands::slowest_key),
-            redis: self.commands.as_ref().and_then(RedisCommands::slowest_call).unwrap_or_default(),
-            bytes: self.bytes,
-            outcome,
-            took,
-            waited: attempts
-                .last_began
-                .map_or(Duration::ZERO, |last| last.saturating_duration_since(self.began)),
-            attempts: attempts.count,
-            forwarded_to: attempts.forwarded_to.map(|node| self.name_of(node)),
+        slow.record(self.protocol, took, || {
+            let slowest = self.commands.as_ref().and_then(|commands| commands.at(commands.slowest));
+            SlowOperation {
+                protocol: self.protocol,
+                operation: self.kind,
+                table: self.table.name(),
+                key: slowest.map_or(&self.key, |command| command.key),
+                command: slowest.map_or("", |command| command.name),
+                script: slowest.map_or("", |command| command.script),
+                user: self.caller.user_name(),
+                client_address: self.client.as_ref().map_or("", ClientPresence::address),
+                client_name: self.client.as_ref().map_or_default(ClientPresence::name),
+                bytes: self.bytes,
+                outcome,
+                took,
+                waited: attempts
+                    .last_began
+                    .map_or(Duration::ZERO, |last| last.saturating_duration_since(self.began)),
+                attempts: attempts.count,
+                forwarded_to: attempts.forwarded_to.map(|node| self.name_of(node)),
+            }
         });
         if let Some(mut span) = self.span.take() {
             if let Some(node) = attempts.forwarded_to {
@@ -223,27 +248,23 @@ impl RequestMetrics {
 }
 
 impl RedisCommands {
-    fn request(&self) -> Option<&ExecuteRequest> {
-        self.prepared.request.execute()
+    fn words_at(&self, position: usize) -> &[Bytes] {
+        let line = self.prepared.request.execute().and_then(|request| request.commands.get(position));
+        line.map_or(&[], |line| &line.words)
     }
 
-    fn slowest_words(&self) -> &[Bytes] {
-        self.request().and_then(|request| request.commands.get(self.slowest)).map_or(&[], |line| &line.words)
-    }
-
-    fn slowest_key(&self) -> &[u8] {
-        execution::keys_of(self.slowest_words()).next().map_or(&[], |key| key)
-    }
-
-    fn slowest_call(&self) -> Option<RedisCall<'_>> {
-        Some(RedisCall {
-            command: execution::find(self.slowest_words())?.name,
-            script: self.prepared.script_digests.get(self.slowest).cloned().flatten().unwrap_or_default(),
-            user: &self.request()?.environment.as_ref()?.user,
-            client_address: self.client.as_ref().map_or("", ClientPresence::address),
-            client_name: self.client.as_ref().map_or_default(ClientPresence::name),
+    fn at(&self, position: usize) -> Option<RedisCommand<'_>> {
+        let words = self.words_at(position);
+        Some(RedisCommand {
+            name: execution::find(words)?.name,
+            key: execution::keys_of(words).next().map_or(&[], |key| key),
+            script: self.prepared.script_digests.get(position).and_then(Option::as_deref).unwrap_or_default(),
         })
     }
+}
+
+fn random_position(count: usize) -> usize {
+    if count > 1 { runtime::random_between(0, count as u64 - 1) as usize } else { 0 }
 }
 
 /// Begins the span of an operation that another node forwarded, if that node records the trace.

@@ -14,14 +14,7 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// The processor time that this thread has used. A simulation has none.
-pub fn thread_processor_time() -> Duration {
-    if super::simulation::is_active() {
-        return Duration::ZERO;
-    }
-    real_processor_time()
-}
-
+/// The processor time that this thread has used.
 pub(super) fn real_processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

@@ -1,15 +1,13 @@
 //! Threads outside of tokio's thread pool.
 
 use std::cell::Cell;
-use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
-use std::sync::{LazyLock, OnceLock};
+use std::sync::LazyLock;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinError;
 
 use super::simulation;
 
@@ -24,7 +22,6 @@ pub const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_DISK_READ_THREADS: usize = 72;
 
 thread_local! {
-    static IS_OFFLOAD_THREAD: Cell<bool> = const { Cell::new(false) };
     /// Whether the thread runs an operation that may block.
     static IS_BLOCKING: Cell<bool> = const { Cell::new(false) };
 }
@@ -78,7 +75,7 @@ fn as_blocking<T>(work: impl FnOnce() -> T) -> T {
 
 /// Whether heartbeats and other requests wait while this thread does.
 pub fn is_worker() -> bool {
-    !IS_BLOCKING.get() && !IS_OFFLOAD_THREAD.get() && has_workers()
+    !IS_BLOCKING.get() && has_workers()
 }
 
 async fn output_of<T>(joined: Result<T, JoinError>) -> T {
@@ -122,39 +119,6 @@ pub async fn return_to_worker() {
     if is_worker() {
         tokio::task::yield_now().await;
     }
-}
-
-/// Polls a task on threads that serve no heartbeats. Its timers, sockets and new tasks still belong to the
-/// current runtime. It ends if this future is dropped.
-pub async fn offload<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> T {
-    let Some(threads) = has_workers().then(offload_threads).flatten() else { return task.await };
-    let workers = Handle::current();
-    let task = async move {
-        let mut task = pin!(task);
-        poll_fn(|context| {
-            let _entered = workers.enter();
-            task.as_mut().poll(context)
-        })
-        .await
-    };
-    let mut running = JoinSet::new();
-    running.spawn_on(task, threads.handle());
-    output_of(running.join_next().await.expect("the set has a task")).await
-}
-
-/// Half as many threads as there are workers. None: they cannot be started.
-fn offload_threads() -> Option<&'static Runtime> {
-    static THREADS: OnceLock<Option<Runtime>> = OnceLock::new();
-    let start = || {
-        Builder::new_multi_thread()
-            .worker_threads(worker_count().div_ceil(2))
-            .thread_name("offload")
-            .on_thread_start(|| IS_OFFLOAD_THREAD.set(true))
-            .enable_all()
-            .build()
-            .ok()
-    };
-    THREADS.get_or_init(start).as_ref()
 }
 
 /// The number of threads that poll the tasks of the current runtime.

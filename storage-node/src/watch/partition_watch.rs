@@ -243,7 +243,7 @@ impl PartitionWatch {
         let feed = self.group.applied().feed();
         // The watches of all users share their queues, so their memory counts for the table.
         let holder = UserId::WATCHES.holder(Purpose::Waits(self.partition.table));
-        let memory = self.group.pools.watch_queues.empty_reservation(holder);
+        let memory = self.group.load.pools.watch_queues.empty_reservation(holder);
         self.subscriptions
             .insert(id, feed.subscribe(&wanted.interest, self.partition.id, &self.signal, memory));
         self.interests.insert(id, wanted);
@@ -277,7 +277,7 @@ impl PartitionWatch {
     async fn reserve_read(&self) -> Reservation {
         let bytes =
             if self.group.engine().has_large_values() { reader::MAX_OPEN_BYTES } else { SMALL_READ_BYTES };
-        self.group.pools.reads.reserve(self.holder(), bytes).await
+        self.group.load.pools.reads.reserve(self.holder(), bytes).await
     }
 
     async fn read_changes(&mut self) -> Result<EventBatch, WatchEnd> {

@@ -12,6 +12,7 @@ use placement::{Bucket, BucketRange, ClusterId, NodeId};
 use prost::Message as _;
 use proto::internal::{WatchPartitionRequest, WatchPartitionResponse, WatchPosition};
 use proto::v1::{Failure, Interest as Wire};
+use state_machine::sizes::MAX_MESSAGE_BYTES;
 use state_machine::watch::resume_token::RangePosition;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -23,7 +24,6 @@ use super::partition_watch::{
 };
 use crate::memory::PartialResults;
 use crate::raft::Freshness;
-use crate::raft::network::rpc::MAX_MESSAGE_BYTES;
 use crate::raft::signal::Signal;
 use crate::router::Router;
 use crate::seams::clock;

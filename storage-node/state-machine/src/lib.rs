@@ -26,6 +26,7 @@ pub mod memory;
 pub mod meta;
 pub mod partition;
 pub mod position;
+pub mod sizes;
 pub mod tree_nodes;
 pub mod watch;
 

@@ -244,6 +244,7 @@ fn reason_of(problem: &Problem) -> Reason {
         | Kind::BrokenLink
         | Kind::MissingMetaVoters
         | Kind::TableTooLarge
+        | Kind::HotKey
         | Kind::SettingsPendingRestart
         | Kind::Unknown => Reason::Unhealthy,
         Kind::BackupFailed => Reason::BackupFailed,

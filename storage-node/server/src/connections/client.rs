@@ -1,28 +1,34 @@
 //! The client of a connection.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::task::{Context, Poll};
+use std::task::Poll;
 
+use axum::http::HeaderMap;
+use axum::http::header::USER_AGENT;
 use futures::task::AtomicWaker;
 use proto::failure;
 use proto::v1::Failure;
 use state_machine::access::{AccessPolicy, SecurityMode};
 use storage_node::memory::{Holder, Purpose, UserId};
 use storage_node::observability::Protocol;
+use storage_node::router::ClientPresence;
+use storage_node::router::context::MAX_NAME_CHARACTERS;
 use storage_node::seams::clock;
 use storage_node::seams::network::Socket;
 use storage_node::security::access::{AccessControl, Action, Caller, Transport};
 use storage_node::security::tls::{ServerStream, Tls};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::Connections;
 
 #[derive(Debug)]
 pub struct ClientConnection {
     pub protocol: Protocol,
-    pub address: String,
+    /// Its address and its name.
+    pub presence: ClientPresence,
+    has_user_agent: AtomicBool,
     /// Whether others can read the secrets that the client sends.
     pub transport: Arc<Transport>,
     /// Whether a new client may replace this one until it has authenticated.
@@ -37,11 +43,6 @@ pub struct ClientConnection {
     /// Whether it has released no memory since the last search for such clients.
     pub(super) is_stalled: AtomicBool,
     pub(super) is_replaced: AtomicBool,
-    /// The number of its requests and responses that take long to parse or to encode.
-    pub large_reservations: AtomicUsize,
-    pub(super) polls_before_login: AtomicUsize,
-    /// Cancelled when the task of the connection has ended.
-    pub(super) closed: CancellationToken,
     /// Wakes the task of the connection after it was replaced.
     replaced: AtomicWaker,
 }
@@ -76,7 +77,8 @@ impl ClientConnection {
     ) -> Arc<Self> {
         Arc::new(Self {
             protocol,
-            address,
+            presence: ClientPresence::at(address),
+            has_user_agent: AtomicBool::new(false),
             transport,
             must_authenticate,
             accepted_at: clock::now(),
@@ -85,9 +87,6 @@ impl ClientConnection {
             has_made_request: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
-            large_reservations: AtomicUsize::new(0),
-            polls_before_login: AtomicUsize::new(0),
-            closed: CancellationToken::new(),
             replaced: AtomicWaker::new(),
         })
     }
@@ -147,7 +146,7 @@ impl ClientConnection {
             && let Some(all) = all.upgrade()
             && !all.limits.slots.assign(*id, user, self.protocol)
         {
-            all.rejected.fetch_add(1, Ordering::Relaxed);
+            all.count_rejected();
             return Err(failure::not_ready("the user has its share of max_connections"));
         }
         Ok(())
@@ -162,10 +161,27 @@ impl ClientConnection {
         self.must_authenticate && !self.has_made_request.load(Ordering::Relaxed)
     }
 
-    /// Ready once other clients need the place or the memory of this one. Then the connection must be closed.
-    pub(super) fn poll_replaced(&self, context: &Context<'_>) -> Poll<()> {
-        self.replaced.register(context.waker());
-        if self.is_replaced.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+    /// Names the client after the first request of its connection.
+    pub fn record_user_agent(&self, headers: &HeaderMap) {
+        if !self.has_user_agent.load(Ordering::Relaxed) {
+            self.has_user_agent.store(true, Ordering::Relaxed);
+            let user_agent =
+                headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            self.presence.set_name(user_agent.chars().take(MAX_NAME_CHARACTERS).collect());
+        }
+    }
+
+    /// Runs the task of the connection. It is dropped once other clients need its place or its memory.
+    pub async fn run_until_replaced(self: Arc<Self>, task: impl Future) {
+        let replaced = poll_fn(|context| {
+            self.replaced.register(context.waker());
+            if self.is_replaced.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+        });
+        tokio::select! {
+            biased;
+            () = replaced => {}
+            _ = task => {}
+        }
     }
 
     /// Closes the connection in favour of others.

@@ -15,9 +15,8 @@ use super::client::ClientConnection;
 const UNAUTHENTICATED_DIVISOR: usize = 2;
 /// Each protocol may have this part of the limit for them, even if another one has all the room.
 const PROTOCOL_DIVISOR: usize = 64;
-/// The time in which a client can log in. It is shorter than the timeout of the readiness probe, because a new
-/// connection may wait this long.
-pub(super) const LOGIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// The time in which a client can log in.
+const LOGIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The open connections, by their ID.
 #[derive(Debug)]
@@ -79,12 +78,6 @@ impl Slots {
 
     pub fn remove(&self, id: u64, protocol: Protocol) {
         self.state.lock().remove(id, protocol);
-    }
-
-    /// Whether a new client of this protocol would replace one in its grace period.
-    pub fn would_interrupt_login(&self, protocol: Protocol) -> bool {
-        self.next_replaced(&self.state.lock(), protocol)
-            .is_some_and(|(_, client)| is_in_grace_period(&client))
     }
 
     fn add_unauthenticated(&self, state: &mut State, id: u64, client: Arc<ClientConnection>) {

@@ -14,6 +14,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use proto::v1::{Failure, Reason};
+use storage_node::admission::ConnectionCalls;
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
 use storage_node::security::access::{Action, Caller, Transport};
@@ -179,9 +180,9 @@ impl GatedRoutes {
         std::future::pending::<()>().await;
     }
 
-    /// Fails while the node is overloaded.
-    pub fn check_overload(&self) -> Result<(), Failure> {
-        self.0.0.operations.node().admission.check_overload()
+    /// Counts the calls of a new connection.
+    pub fn connection_calls(&self) -> ConnectionCalls {
+        ConnectionCalls::new(Arc::clone(&self.0.0.operations.node().admission.load))
     }
 
     async fn serve(
@@ -207,7 +208,9 @@ impl GatedRoutes {
             return Err(rejection);
         }
         if let Some(method) = parts.uri.path().strip_prefix(KV).filter(|_| gate.audience != Audience::Peers) {
-            let operations = gate.operations.with_caller(caller);
+            let client = memory.connection().client();
+            client.record_user_agent(&parts.headers);
+            let operations = gate.operations.with_caller(caller).with_client(client.presence.clone());
             let metadata = MetadataMap::from_headers(parts.headers);
             let requests = requests.with_turns(operations.clone(), if method == "Stream" { 2 } else { 0 });
             return KvCall { operations, metadata, memory }.serve(method, requests).await;

@@ -20,7 +20,7 @@ use proto::v1::{
 };
 use proto::{OperationKind, ResultKind, TypedOperation, failure};
 use storage_node::observability::traces::Trace;
-use storage_node::router::context::DEFAULT_TIMEOUT;
+use storage_node::router::context::{DEFAULT_TIMEOUT, TIMEOUT_HEADER, grpc_timeout};
 use storage_node::router::{Context, PagedRead};
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -79,7 +79,8 @@ impl KvCall {
     }
 
     fn context(&self) -> Context {
-        Context::from_metadata(&self.metadata, self.operations.caller().clone()).in_trace(self.trace())
+        let timeout = self.metadata.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok());
+        self.operations.context(grpc_timeout(timeout)).in_trace(self.trace())
     }
 
     async fn run<O>(mut self, requests: Requests) -> CallResult
@@ -126,7 +127,7 @@ impl KvCall {
         check(&read).map_err(status)?;
         let operations = self.operations.clone();
         let trace = self.trace();
-        let context = self.metadata.contains_key("grpc-timeout").then(|| self.context());
+        let context = self.metadata.contains_key(TIMEOUT_HEADER).then(|| self.context());
         let pages = stream::try_unfold(Some((read, request_memory)), move |next| {
             let operations = operations.clone();
             let context = context.clone();

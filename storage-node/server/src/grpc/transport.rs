@@ -15,14 +15,15 @@ use std::time::Duration;
 use axum::body::HttpBody;
 use axum::http::{Request, Response};
 use bytes::Bytes;
-use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, Reason, RecvStream};
 use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use parking_lot::Mutex;
-use proto::v1::Failure;
+use proto::failure;
+use storage_node::admission::Call;
+use storage_node::router::context::{TIMEOUT_HEADER, grpc_timeout};
 use storage_node::seams::runtime;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -45,8 +46,8 @@ const MAX_HEADER_BYTES: u32 = 16 << 10;
 /// h2 remembers the streams that the node has reset, in memory that no pool counts. Its default is thousands.
 const MAX_RESET_STREAMS: usize = 50;
 const RESET_STREAM_TIME: Duration = Duration::from_secs(1);
-/// An overloaded node rejects further calls of a connection. Clients with few calls in flight are still served.
-const MAX_CALLS_IN_OVERLOAD: usize = 16;
+/// The shortest retry delay for a client of an overloaded node. Each retry costs processor time too.
+const OVERLOAD_RETRY_DELAY_MS: u64 = 1_000;
 /// The memory of a rejected call whose data has not arrived, and how long the node waits for that.
 const DISCARD_BYTES: usize = 2 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,9 +69,9 @@ pub async fn serve(
             tokio::select! {
                 accepted = incoming.next() => match accepted {
                     Some(Ok(stream)) => {
-                        let memory = stream.connection.memory.clone();
+                        let client = Arc::clone(stream.connection.memory.client());
                         let serving = serve_connection(routes.clone(), stream, stop.child_token());
-                        connections.spawn(memory.connections().run_until_replaced(memory.client(), serving));
+                        connections.spawn(client.run_until_replaced(Box::pin(serving)));
                     }
                     Some(Err(_)) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
                     None => break,
@@ -114,9 +115,9 @@ async fn serve_connection(
         let delay_ms = runtime::random_between(RECONNECT_DELAY_MS.0, RECONNECT_DELAY_MS.1);
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
     });
-    let mut short_calls = ShortCalls::default();
-    // The calls that have no task of their own.
-    let mut own_calls = FuturesUnordered::new();
+    let short_calls = routes.connection_calls();
+    // A rejection must be cheap. HTTP/2 compresses headers that are repeated.
+    let mut rejection = None;
     let calls = poll_fn(|context| {
         let mut connection = connection.lock();
         // The previous poll has ended because there was no further call.
@@ -132,21 +133,19 @@ async fn serve_connection(
             if is_health_watch(request.uri().path()) {
                 balances.notify_one();
             }
-            match short_calls.admit(request.uri().path(), || routes.check_overload()) {
-                Ok(counted) => {
-                    // This counts the memory of the call, before another connection is read.
-                    let response = routes.call(with_body(request, &shared));
-                    let call = serve_call(response, respond, counted);
-                    own_calls.extend(all.offloading().try_spawn(shared.memory.client(), call).err());
-                }
-                Err(rejection) => {
-                    shared.record_rejection();
-                    let _ = respond.send_response(rejection.clone(), true);
-                    discard(request.into_body(), &shared);
-                }
+            let timeout =
+                || grpc_timeout(request.headers().get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()));
+            let call = is_short_call(request.uri().path()).then(|| short_calls.begin(all.open(), timeout));
+            if let Some(None) = call {
+                shared.record_rejection();
+                let _ = respond.send_response(rejection.get_or_insert_with(overloaded).clone(), true);
+                discard(request.into_body(), &shared);
+            } else {
+                // This counts the memory of the call, before another connection is read.
+                let response = routes.call(with_body(request, &shared));
+                tokio::spawn(serve_call(response, respond, call.flatten()));
             }
         }
-        while !own_calls.is_empty() && own_calls.poll_next_unpin(context).is_ready() {}
         Poll::Pending
     });
     let set_window = |bytes| connection.lock().set_initial_window_size(bytes).is_ok();
@@ -157,32 +156,9 @@ async fn serve_connection(
     }
 }
 
-/// The calls of a connection that an overloaded node limits.
-#[derive(Default)]
-struct ShortCalls {
-    /// Each call in flight has a clone.
-    count: Arc<()>,
-    /// A rejection must be cheap. HTTP/2 compresses headers that are repeated.
-    rejection: Option<Response<()>>,
-}
-
-impl ShortCalls {
-    /// Returns what a call holds until it ends, or the response that rejects it.
-    fn admit(
-        &mut self,
-        path: &str,
-        check_overload: impl FnOnce() -> Result<(), Failure>,
-    ) -> Result<Option<Arc<()>>, &Response<()>> {
-        if !is_short_call(path) {
-            return Ok(None);
-        }
-        if Arc::strong_count(&self.count) > MAX_CALLS_IN_OVERLOAD
-            && let Err(overloaded) = check_overload()
-        {
-            return Err(self.rejection.get_or_insert_with(|| status(overloaded).into_http()));
-        }
-        Ok(Some(Arc::clone(&self.count)))
-    }
+fn overloaded() -> Response<()> {
+    let delay_ms = runtime::random_between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
+    status(failure::overloaded().with_retry_delay(Duration::from_millis(delay_ms))).into_http()
 }
 
 /// Drops the data of a rejected call. Data for a stream that was reset is an error to h2, and it closes a
@@ -234,7 +210,7 @@ fn with_body(request: Request<RecvStream>, connection: &GrpcConnection) -> Reque
 async fn serve_call(
     response: impl Future<Output = Result<Response<Body>, Infallible>>,
     mut respond: SendResponse<Bytes>,
-    _counted: Option<Arc<()>>,
+    _counted: Option<Call>,
 ) -> Option<()> {
     let (parts, mut body) = tokio::select! {
         biased;
@@ -281,28 +257,5 @@ impl HttpBody for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         self.0.poll_data(context).map(|data| Some(data?.map(Frame::data).map_err(Status::from)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::failure;
-
-    use super::*;
-
-    #[test]
-    fn an_overloaded_node_limits_the_short_calls_of_a_connection() {
-        let mut calls = ShortCalls::default();
-        let overloaded = || Err(failure::overloaded());
-        let [put, watch] = ["/trilith.v1.KV/Put", "/trilith.v1.KV/Watch"];
-        let _watches: Vec<_> = (0..100).map(|_| calls.admit(watch, overloaded).unwrap()).collect();
-        let mut puts: Vec<_> = (0..100).map_while(|_| calls.admit(put, overloaded).ok()).collect();
-        assert_eq!(puts.len(), MAX_CALLS_IN_OVERLOAD);
-        let rejection = Status::from_header_map(calls.admit(put, overloaded).unwrap_err().headers()).unwrap();
-        assert_eq!(Err(Failure::from_status(&rejection)), overloaded());
-        assert!(calls.admit("/trilith.v1.Admin/Status", overloaded).is_ok());
-        assert!(calls.admit(put, || Ok(())).is_ok(), "there is no limit without an overload");
-        puts.pop();
-        assert!(calls.admit(put, overloaded).is_ok());
     }
 }

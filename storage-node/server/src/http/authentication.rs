@@ -67,11 +67,6 @@ async fn caller(
         caller = session::authenticate(session, client, access).await?;
     }
     client.check_access(access, &access.policy(), &caller)?;
-    let is_login = client.is_unauthenticated();
     client.record_request(access, &caller)?;
-    if is_login {
-        // The request then counts for its user, who may be offloaded.
-        tokio::task::yield_now().await;
-    }
     Ok(caller)
 }

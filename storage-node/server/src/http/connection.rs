@@ -88,6 +88,7 @@ pub async fn serve(
     let service = service_fn(move |mut request: Request<Incoming>| {
         let reservation = Arc::new(Mutex::new(memory.empty_reservation()));
         request.extensions_mut().insert(MemoryAccount { reservation });
+        client.record_user_agent(request.headers());
         request.extensions_mut().insert(Arc::clone(&client));
         let router = router.clone();
         let is_last = leaving.is_cancelled();

@@ -31,11 +31,12 @@ use serde::Serialize;
 use storage_node::config::NodeConfig;
 use storage_node::node::{Member, ReceivedCall};
 use storage_node::observability::traces::Trace;
-use storage_node::router::Context;
+use storage_node::router::{ClientPresence, Context};
 use storage_node::security::access::Caller;
 
 use super::authentication;
 use crate::Operations;
+use crate::connections::ClientConnection;
 
 pub mod api_docs;
 pub mod batch;
@@ -74,6 +75,7 @@ pub struct Api {
     operations: Arc<Operations>,
     /// Who makes the request.
     caller: Caller,
+    client: ClientPresence,
     /// The trace of the request.
     trace: Trace,
 }
@@ -86,7 +88,9 @@ impl FromRequestParts<Api> for Api {
         let traces = &api.operations.node().traces;
         let trace = traces.from_headers(|name| parts.headers.get(name)?.to_str().ok());
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or(Caller::Anonymous);
-        Ok(Self { operations: Arc::clone(&api.operations), caller, trace })
+        let client =
+            parts.extensions.get::<Arc<ClientConnection>>().map_or(&api.client, |client| &client.presence);
+        Ok(Self { operations: Arc::clone(&api.operations), caller, client: client.clone(), trace })
     }
 }
 
@@ -96,7 +100,12 @@ pub fn router(operations: Operations) -> Router {
     let access = Arc::clone(&operations.node().access);
     let (router, document) = openapi::routes().split_for_parts();
     let router = router
-        .with_state(Api { operations: Arc::new(operations), caller: Caller::Anonymous, trace: Trace::None })
+        .with_state(Api {
+            operations: Arc::new(operations),
+            caller: Caller::Anonymous,
+            client: ClientPresence::default(),
+            trace: Trace::None,
+        })
         .merge(openapi::pages(document))
         .merge(api_docs::routes());
     let router = authentication::authenticate(router, &access)
@@ -155,7 +164,7 @@ impl Api {
     }
 
     fn operations(&self) -> Operations {
-        self.operations.with_caller(self.caller.clone())
+        self.operations.with_caller(self.caller.clone()).with_client(self.client.clone())
     }
 
     fn context(&self) -> Context {

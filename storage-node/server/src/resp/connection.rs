@@ -53,7 +53,7 @@ pub async fn serve(
     permit: ConnectionPermit,
     stop: CancellationToken,
 ) {
-    let presence = ClientPresence::at(permit.client.address.clone());
+    let presence = permit.client.presence.clone();
     server.operations = server.operations.with_client(presence.clone());
     let config = &server.operations.node().config;
     let idle = server.operations.node().config.connection_idle_timeout;
@@ -344,7 +344,7 @@ impl Connection {
     /// Closes the connection without a reply. So only the log can name the cause.
     async fn close_after<T>(&mut self, failure: &Failure) -> Result<T, Disconnect> {
         if self.session.server.shared.may_log_failure() {
-            let client = &self.reservation.connection().client().address;
+            let client = self.presence.address();
             tracing::warn!(client, cause = failure.message, "a Redis connection is closed");
         }
         self.release_memory();

@@ -6,6 +6,7 @@ use proto::internal::{FollowerReport, GroupReport};
 use super::retention::FirstMissing;
 use super::{Freshness, Group};
 use crate::observability::metrics::Lag;
+use crate::observability::waits::WaitCause;
 use crate::raft::health::Health;
 use crate::raft::network::wire;
 use crate::raft::type_config::{LogId, StoredMembership, position_of};
@@ -90,6 +91,28 @@ impl Group {
             }
         }
         missing
+    }
+
+    /// Adds the writes of this leader that have no result yet, with what they wait for.
+    pub fn count_waits(&self, add: &mut impl FnMut(WaitCause, usize)) {
+        self.proposals.count_waits(|| self.commit_wait(), add);
+    }
+
+    /// What the oldest entry in flight waits for.
+    fn commit_wait(&self) -> WaitCause {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let committed = metrics.local_committed;
+        let synced = metrics.replication.as_ref().and_then(|all| *all.get(&self.replica.0)?);
+        if metrics.last_applied < committed {
+            if self.engine.is_stalled() { WaitCause::Disk } else { WaitCause::Execution }
+        } else if metrics.last_log_index <= committed.map(|id| id.index()) {
+            WaitCause::Processor
+        } else if synced <= committed {
+            WaitCause::Disk
+        } else {
+            WaitCause::Replication
+        }
     }
 
     /// The entries that are committed according to the leader, and that this replica has not applied yet.

@@ -12,8 +12,6 @@ use state_machine::group_state::Bootstrap;
 
 use super::leadership::Leadership;
 use super::{Group, RaftHandle, Timing};
-use crate::admission::EntryLimits;
-use crate::memory::Pools;
 use crate::observability::metrics::Metrics;
 use crate::raft::barrier::SharedBarrier;
 use crate::raft::bucket_counters::BucketCounters;
@@ -42,8 +40,6 @@ pub struct StartOptions {
     pub engine: Arc<dyn StateEngine>,
     /// The connections to other nodes.
     pub peers: Arc<Peers>,
-    pub pools: Pools,
-    pub entries: Arc<EntryLimits>,
     /// The timing of heartbeats and elections.
     pub timing: Timing,
     /// The clock for the timestamps of entries.
@@ -113,8 +109,6 @@ impl Group {
             log,
             engine,
             peers,
-            pools,
-            entries,
             timing,
             stamp,
             guard,
@@ -124,10 +118,10 @@ impl Group {
         } = start;
         let failed = |why: String| StartError::Raft { group, replica, why };
         let mut machine = StateMachine::load(group, bootstrap, Arc::clone(&engine))?;
-        machine.set_counters(metrics.entries_applied.clone(), Arc::clone(&entries.recent_writes));
+        let load = Arc::clone(peers.load());
+        machine.set_load(Arc::clone(&load), metrics.entries_applied.clone());
         machine.set_ownership(ownership);
         machine.set_log(log.clone());
-        machine.set_pools(pools.clone());
         if let Some(split_children) = split_children {
             machine.set_split_children(split_children);
         }
@@ -183,12 +177,11 @@ impl Group {
             table: applied.descriptor().map(|owned| owned.table),
             peers: Arc::clone(&peers),
             leadership: Arc::clone(&leadership),
-            entries: Arc::clone(&entries),
             stamp: Arc::clone(&stamp),
             metrics,
         };
         let driver =
-            EvaluationDriver::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone(), entries);
+            EvaluationDriver::new(group, Arc::clone(&engine), Arc::clone(&applied), Arc::clone(&load));
         let proposer = tokio::spawn(proposer.run(driver));
         Ok(Arc::new(Self {
             group,
@@ -212,7 +205,7 @@ impl Group {
             leadership,
             timers,
             peers,
-            pools,
+            load,
             proposer,
         }))
     }

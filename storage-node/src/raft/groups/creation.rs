@@ -115,8 +115,6 @@ impl Groups {
             log,
             engine: Arc::clone(&self.parts.engine),
             peers: Arc::clone(&self.parts.peers),
-            pools: self.parts.pools.clone(),
-            entries: Arc::clone(&self.parts.entries),
             timing: self.parts.timing,
             stamp: Arc::clone(&self.parts.stamp),
             guard,

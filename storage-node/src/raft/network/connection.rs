@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use placement::NodeId;
 use proto::internal::message::Body;
 use proto::internal::{Hello, Message};
+use state_machine::sizes::SEND_QUEUE_BYTES;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -22,7 +23,7 @@ use super::peer_stream::{CallError, PeerStream};
 use super::peers::{AddressBook, Identity};
 use super::send_queue::{Frames, QueueLimits, SendQueue};
 use super::transport::{FramedTransport, TransportError};
-use crate::memory::Pools;
+use crate::admission::Load;
 use crate::seams::{clock, runtime};
 
 /// The kind of messages that a connection carries.
@@ -40,7 +41,7 @@ pub enum ConnectionKind {
 impl ConnectionKind {
     fn queue_limits(self) -> QueueLimits {
         match self {
-            Self::Log | Self::Operations => QueueLimits { bytes: 64 << 20, messages: 65_536 },
+            Self::Log | Self::Operations => QueueLimits { bytes: SEND_QUEUE_BYTES, messages: 65_536 },
             Self::Control => QueueLimits { bytes: 8 << 20, messages: 65_536 },
         }
     }
@@ -97,7 +98,7 @@ pub struct Dialer {
     pub timeout: Duration,
     /// The metrics of the peer network.
     pub counters: Arc<Counters>,
-    pub pools: Pools,
+    pub load: Arc<Load>,
 }
 
 /// A connection to a peer.
@@ -175,7 +176,7 @@ impl PeerConnection {
         };
         let (send_queue, frames) =
             SendQueue::new(self.kind.queue_limits(), Some(hello), Arc::clone(&self.dialer.counters));
-        let stream = Arc::new(PeerStream::new(send_queue, Arc::clone(&self.dialer.pools.requests)));
+        let stream = Arc::new(PeerStream::new(send_queue, &self.dialer.load));
         let run = run(Arc::downgrade(self), self.dialer.clone(), Arc::clone(&stream), frames);
         let task = tokio::spawn(run).abort_handle();
         state.live = Some(ActiveStream { stream: Arc::clone(&stream), task });
@@ -268,7 +269,7 @@ async fn exchange(dialer: &Dialer, stream: &PeerStream, frames: Frames) -> Strea
         Ok(Err(why)) => return rejected(format!("{address}: {why}")),
         Err(_) => return rejected(format!("{address}: no response within {:?}", dialer.timeout * 2)),
     };
-    transport.accept_large_frames(&dialer.pools.peer_frames, dialer.to);
+    transport.accept_large_frames(&dialer.load.pools.peer_frames, dialer.to);
     dialer.counters.stream_opened();
     stream.send_queue().open();
     loop {

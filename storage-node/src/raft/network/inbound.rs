@@ -21,6 +21,7 @@ use proto::internal::{
 };
 use proto::v1::error_detail::Detail;
 use proto::v1::{Failure, Operation, Reason, WrongCluster};
+use state_machine::sizes::SEND_QUEUE_BYTES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +54,7 @@ use crate::storage::disk::DiskMonitor;
 const MAX_CONCURRENT_REQUESTS: usize = 4096;
 /// The maximum size of the responses that wait for a slow peer. Over it, operations fail with a
 /// retry delay.
-const RESPONSE_QUEUE_LIMITS: QueueLimits = QueueLimits { bytes: 64 << 20, messages: 65_536 };
+const RESPONSE_QUEUE_LIMITS: QueueLimits = QueueLimits { bytes: SEND_QUEUE_BYTES, messages: 65_536 };
 /// The maximum time until a peer has identified itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -114,7 +115,7 @@ impl Inbound {
             counters,
             snapshot_admission: admission,
             disk,
-            pools: peers.shared.pools.clone(),
+            pools: peers.load().pools.clone(),
             lease_ms: u32::try_from(settings.lease_duration.as_millis()).unwrap_or(u32::MAX),
             closing: CancellationToken::new(),
         };

@@ -9,16 +9,12 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use openraft::raft::AppendEntriesRequest;
+use state_machine::sizes::LARGE_APPEND_WINDOW_BYTES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::raft::entry::without_commands;
 use crate::raft::log_store::LogStore;
 use crate::raft::type_config::TypeConfig;
-
-/// Smaller appends never wait for large ones.
-pub const MIN_LARGE_APPEND_BYTES: usize = 2 << 20;
-/// Enough for two of the largest values. A larger append is sent alone.
-const WINDOW_BYTES: usize = 17 << 20;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
@@ -31,7 +27,7 @@ pub struct LargeAppends {
 
 impl Default for LargeAppends {
     fn default() -> Self {
-        Self { window: Arc::new(Semaphore::new(WINDOW_BYTES)) }
+        Self { window: Arc::new(Semaphore::new(LARGE_APPEND_WINDOW_BYTES)) }
     }
 }
 
@@ -40,7 +36,7 @@ impl LargeAppends {
     /// they are purged or truncated there.
     pub fn admit(&self, mut append: Append, bytes: usize, log: Option<LogStore>) -> WaitingAppend {
         let window = Arc::clone(&self.window);
-        let bytes = bytes.min(WINDOW_BYTES) as u32;
+        let bytes = bytes.min(LARGE_APPEND_WINDOW_BYTES) as u32;
         async move {
             if let Ok(permit) = Arc::clone(&window).try_acquire_many_owned(bytes) {
                 return Ok((append, permit));

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::connection::ConnectionKind;
 use super::leader_lease::is_quorum;
 use super::peers::{NO_ROUTE, Peer, Peers};
+use crate::admission::{Load, Signal, State};
 use crate::raft::type_config::StoredMembership;
 use crate::seams::{clock, runtime};
 
@@ -29,8 +30,6 @@ use crate::seams::{clock, runtime};
 const ROUND_TRIP_SAMPLES: usize = 16;
 /// How long a node may be silent while it or its observer is starved.
 pub const STARVED_TIMEOUT: Duration = Duration::from_secs(3);
-/// A node counts as starved for this long after the last sign of it.
-const STARVED_TIME: Duration = Duration::from_secs(20);
 
 /// What the pings say about a node that has not failed.
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,7 +54,7 @@ impl Contact {
 pub struct Liveness {
     process: u64,
     heartbeat_delay_ms: AtomicU32,
-    starved_until: Mutex<Option<Instant>>,
+    load: Arc<Load>,
     nodes: Mutex<BTreeMap<NodeId, NodeLiveness>>,
     /// The number of nodes whose disk is nearly full. It is read before each write and is usually
     /// 0.
@@ -91,20 +90,18 @@ impl NodeLiveness {
     }
 }
 
-impl Default for Liveness {
-    fn default() -> Self {
+impl Liveness {
+    pub fn new(load: Arc<Load>) -> Self {
         Self {
             process: runtime::random_u64(),
             heartbeat_delay_ms: AtomicU32::new(0),
-            starved_until: Mutex::default(),
+            load,
             nodes: Mutex::default(),
             nearly_full: AtomicUsize::new(0),
             recoveries: watch::Sender::default(),
         }
     }
-}
 
-impl Liveness {
     /// The response of this process to a ping.
     pub fn pong(&self, disk: DiskLevel, cannot_reach_caller: bool) -> Pong {
         Pong {
@@ -116,13 +113,8 @@ impl Liveness {
         }
     }
 
-    /// Records that a timer of this node has run late, or is about to.
-    pub fn record_starvation(&self) {
-        *self.starved_until.lock() = Some(clock::now() + STARVED_TIME);
-    }
-
     fn is_starved(&self) -> bool {
-        self.starved_until.lock().is_some_and(|until| clock::now() < until)
+        self.load.is(State::Starved)
     }
 
     /// Whether a node responds, but its messages may be late because it or this node is starved.
@@ -244,7 +236,7 @@ impl Liveness {
             return Some(response);
         }
         if sent.elapsed() > timeout + period {
-            self.record_starvation();
+            self.load.report(Signal::MissedHeartbeat);
         }
         if self.is_slow(node) {
             tokio::time::timeout_at(sent + STARVED_TIMEOUT, ping).await.ok()
@@ -342,7 +334,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_alive_while_its_responses_are_recent() {
-        let liveness = Liveness::default();
+        let liveness = Liveness::new(Arc::default());
         let node = NodeId(Uuid::from_u128(1));
         assert!(!liveness.is_alive(node, SECOND));
         liveness.record_pong(node, clock::now(), Some(pong(7)));
@@ -359,7 +351,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_unresponsive_from_a_failed_ping_until_it_responds() {
-        let liveness = Arc::new(Liveness::default());
+        let liveness = Arc::new(Liveness::new(Arc::default()));
         let node = NodeId(Uuid::from_u128(1));
         assert!(!liveness.is_unresponsive(node, Duration::ZERO), "it has not been pinged yet");
         liveness.wait_until_responsive(node).await;
@@ -386,7 +378,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_restarted_node_is_another_process() {
-        let liveness = Liveness::default();
+        let liveness = Liveness::new(Arc::default());
         let node = NodeId::default();
         let start = clock::now();
         for (process, since) in [(7, 0), (7, 0), (8, 2), (8, 2)] {
@@ -398,7 +390,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_peer_gets_one_ping_at_a_time() {
-        let liveness = Liveness::default();
+        let liveness = Liveness::new(Arc::default());
         let node = NodeId(Uuid::from_u128(1));
         assert!(liveness.begin_ping(node));
         assert!(!liveness.begin_ping(node));
@@ -408,7 +400,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_disk_is_nearly_full_until_its_node_reports_otherwise() {
-        let liveness = Liveness::default();
+        let liveness = Liveness::new(Arc::default());
         let full = NodeId(Uuid::from_u128(1));
         let other = NodeId(Uuid::from_u128(2));
         let find_full = || liveness.nearly_full(|| vec![other, full]);
@@ -434,7 +426,7 @@ mod tests {
     async fn a_node_is_slow_while_either_side_is_starved_and_its_pings_succeed() {
         let node = NodeId::default();
         for starved in 0..2 {
-            let sides = [Liveness::default(), Liveness::default()];
+            let sides = [Liveness::new(Arc::default()), Liveness::new(Arc::default())];
             let is_slow = |responds: bool| {
                 sides[0].record_pong(
                     node,
@@ -444,10 +436,10 @@ mod tests {
                 sides[0].is_slow(node)
             };
             assert!(!is_slow(true));
-            sides[starved].record_starvation();
+            sides[starved].load.report(Signal::MissedHeartbeat);
             assert!(is_slow(true));
             assert!(!is_slow(false));
-            tokio::time::advance(STARVED_TIME).await;
+            tokio::time::advance(Duration::from_secs(20)).await;
             assert!(!is_slow(true));
         }
     }

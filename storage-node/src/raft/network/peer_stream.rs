@@ -13,8 +13,10 @@ use proto::internal::{AppendResponse, Frame, Message};
 use tokio::sync::{mpsc, oneshot};
 
 use super::large_appends::LargeAppends;
-use super::send_queue::SendQueue;
-use crate::memory::{Pool, Purpose, Reservation, UserId, reserve_result};
+use super::send_queue::{PushError, SendQueue};
+use crate::admission::Load;
+use crate::memory::{Purpose, Reservation, UserId, reserve_result};
+use crate::observability::waits::WaitCause;
 
 /// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,8 +46,8 @@ pub struct PeerStream {
     pub in_flight: AtomicUsize,
     pub(super) large_appends: LargeAppends,
     waiting: Mutex<PendingCalls>,
-    /// The pool for results of forwarded operations, until their callers take them.
-    result_memory: Arc<Pool>,
+    /// The results of forwarded operations count in its pool `requests`, until their callers take them.
+    pub(super) load: Arc<Load>,
 }
 
 /// The outcome of a request, and the memory of a large response.
@@ -64,18 +66,24 @@ struct PendingCalls {
 }
 
 impl PeerStream {
-    pub fn new(send_queue: SendQueue, result_memory: Arc<Pool>) -> Self {
+    pub fn new(send_queue: SendQueue, load: &Arc<Load>) -> Self {
         Self {
             send_queue,
             in_flight: AtomicUsize::new(0),
             large_appends: LargeAppends::default(),
             waiting: Mutex::default(),
-            result_memory,
+            load: Arc::clone(load),
         }
     }
 
     pub fn send_queue(&self) -> &SendQueue {
         &self.send_queue
+    }
+
+    pub fn send(&self, message: Message) -> Result<(), PushError> {
+        let rejections = |error: &PushError| u64::from(*error == PushError::Full);
+        let counters = &self.load.waits[WaitCause::SendQueue];
+        self.send_queue.push(message).inspect_err(|error| counters.count_rejections(rejections(error)))
     }
 
     /// Why the stream has ended. None while it is open.
@@ -99,7 +107,7 @@ impl PeerStream {
             waiting.calls.insert(id, PendingCall { sender, user });
         }
         let call = Call { session: Arc::clone(self), id, receiver };
-        self.send_queue.push(message).map_err(|why| CallError::NotSent(why.to_string()))?;
+        self.send(message).map_err(|why| CallError::NotSent(why.to_string()))?;
         Ok(call)
     }
 
@@ -152,7 +160,7 @@ impl PeerStream {
             Body::ForwardResponse(ref response) => response.encoded_len(),
             _ => 0,
         };
-        match reserve_result(&self.result_memory, user.holder(Purpose::Peers), bytes) {
+        match reserve_result(&self.load.pools.requests, user.holder(Purpose::Peers), bytes) {
             Ok(memory) => Ok((body, memory)),
             Err(_) => Err(CallError::Unknown("the node had no memory for the response".to_owned())),
         }
@@ -221,8 +229,11 @@ impl Drop for Call {
 mod tests {
     use futures::FutureExt as _;
     use proto::internal::{ForwardRequest, ForwardResponse};
+    use units::ByteSize;
 
     use super::*;
+    use crate::config::MemoryBudget;
+    use crate::observability::metrics::Metrics;
     use crate::raft::network::send_queue::QueueLimits;
 
     fn message(id: u64, body: Body) -> Message {
@@ -233,8 +244,10 @@ mod tests {
     fn responses_count_for_their_user_until_their_callers_take_them() {
         let limits = QueueLimits { bytes: 1 << 20, messages: 100 };
         let (send_queue, _frames) = SendQueue::new(limits, None, Arc::default());
-        let pool = Pool::new(5 << 20);
-        let stream = Arc::new(PeerStream::new(send_queue, Arc::clone(&pool)));
+        let budget = MemoryBudget { requests: ByteSize::mib(5), ..MemoryBudget::DEFAULT };
+        let load = Load::new(&budget, &Metrics::new());
+        let pool = &load.pools.requests;
+        let stream = Arc::new(PeerStream::new(send_queue, &load));
         let user = UserId::named(b"eve");
         let request = Body::Forward(ForwardRequest { user: user.0, ..ForwardRequest::default() });
         let calls: Vec<_> = (1..=5).map(|id| stream.call(message(id, request.clone())).unwrap()).collect();

@@ -25,7 +25,7 @@ use super::scratch::Scratch;
 use super::snapshot_admission::SnapshotAdmission;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::throttle::SnapshotThrottle;
-use crate::memory::Pools;
+use crate::admission::Load;
 use crate::storage::disk::DiskMonitor;
 
 /// The addresses of nodes. They are looked up for each new connection, because they can change.
@@ -94,7 +94,7 @@ pub(super) struct Shared {
     pub outgoing_snapshots: Semaphore,
     pub snapshot_transfers: SnapshotTransfers,
     pub snapshot_admission: Arc<SnapshotAdmission>,
-    pub pools: Pools,
+    pub load: Arc<Load>,
 }
 
 impl Shared {
@@ -107,7 +107,7 @@ impl Shared {
             has_responded: Arc::default(),
             timeout: self.settings.connect_timeout,
             counters: Arc::clone(&self.counters),
-            pools: self.pools.clone(),
+            load: Arc::clone(&self.load),
         }
     }
 }
@@ -122,13 +122,13 @@ impl Peers {
         scratch: Arc<Scratch>,
         throttle: Arc<SnapshotThrottle>,
         counters: Arc<Counters>,
-        pools: Pools,
+        load: Arc<Load>,
     ) -> Arc<Self> {
         let outgoing_snapshots = Semaphore::new(settings.max_concurrent_snapshots);
         let disk = Arc::clone(scratch.disk());
         let snapshot_admission =
             SnapshotAdmission::new(settings.max_concurrent_snapshots, settings.snapshot_timeout, disk);
-        let liveness = Arc::default();
+        let liveness = Arc::new(Liveness::new(Arc::clone(&load)));
         let shared = Shared {
             identity,
             addresses,
@@ -143,9 +143,14 @@ impl Peers {
             outgoing_snapshots,
             snapshot_transfers: SnapshotTransfers::default(),
             snapshot_admission,
-            pools,
+            load,
         };
         Arc::new(Self { shared: Arc::new(shared), by_node: Mutex::default() })
+    }
+
+    /// The load of this node.
+    pub fn load(&self) -> &Arc<Load> {
+        &self.shared.load
     }
 
     /// The disk on which snapshots are written before they are sent.

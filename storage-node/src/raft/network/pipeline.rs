@@ -29,15 +29,17 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use proto::internal::PipelineEnd;
 use proto::internal::message::Body;
+use state_machine::sizes::{APPEND_WINDOW_BYTES, MAX_FRAME_BYTES, MIN_LARGE_APPEND_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Sleep};
 
 use super::batching::{Batching, MIN_DELAY};
 use super::connection::{PeerConnection, Route};
-use super::large_appends::{MIN_LARGE_APPEND_BYTES, WaitingAppend};
+use super::large_appends::WaitingAppend;
 use super::leader_lease::LeaderLease;
 use super::peer_stream::{CallError, PeerStream, PipelineResponse};
 use super::wire;
+use crate::observability::waits::WaitCause;
 use crate::raft::log_store::LogStore;
 use crate::raft::type_config::{Entry, TypeConfig};
 use crate::seams::clock;
@@ -47,15 +49,9 @@ use crate::seams::clock;
 pub(super) const MAX_APPENDS_IN_FLIGHT: usize = 64;
 /// The maximum size of the entries in flight. A single append may be larger.
 const MAX_BYTES_IN_FLIGHT: usize = 8 << 20;
-/// The same for all pipelines to one peer. Over this limit each pipeline has only one append in
-/// flight. A node that returns after a while must hold the entries in memory until they are on its
-/// disk.
-const MAX_BYTES_IN_FLIGHT_TO_PEER: usize = 32 << 20;
 /// The slowest supported connection, in bytes per second. The transfer of a large entry may take
 /// longer than the timeout. Without this allowance the entry would be sent again and again.
 const MIN_BYTES_PER_SECOND: usize = 1 << 20;
-/// A larger append is split into several.
-const MAX_APPEND_BYTES: usize = 4 << 20;
 
 /// The result type that openraft expects.
 pub(super) type RpcResult = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -163,7 +159,7 @@ where
             }
             let full =
                 self.in_flight.len() >= MAX_APPENDS_IN_FLIGHT || self.bytes_in_flight >= MAX_BYTES_IN_FLIGHT;
-            let is_peer_full = self.stream.in_flight.load(Ordering::Relaxed) >= MAX_BYTES_IN_FLIGHT_TO_PEER;
+            let is_peer_full = self.stream.in_flight.load(Ordering::Relaxed) >= APPEND_WINDOW_BYTES;
             if full || is_peer_full && !self.in_flight.is_empty() {
                 return Ok(());
             }
@@ -172,7 +168,9 @@ where
                 if bytes < MIN_LARGE_APPEND_BYTES {
                     self.send(part, None)?;
                 } else {
-                    self.waiting = Some(self.stream.large_appends.admit(part, bytes, self.log.clone()));
+                    let admitted = self.stream.large_appends.admit(part, bytes, self.log.clone());
+                    let counters = self.stream.load.waits[WaitCause::LargeAppends].clone();
+                    self.waiting = Some(async move { counters.wait(admitted).await }.boxed());
                 }
                 continue;
             }
@@ -212,7 +210,7 @@ where
             self.notice = Some(append);
         } else {
             self.notice = None;
-            self.parts = split(append, MAX_APPEND_BYTES);
+            self.parts = split(append, MAX_FRAME_BYTES);
         }
     }
 
@@ -230,7 +228,7 @@ where
         if bytes > 0 {
             self.batching.record_entries(at);
         }
-        self.stream.send_queue().push(self.route.message(place, body)).map_err(|why| why.to_string())?;
+        self.stream.send(self.route.message(place, body)).map_err(|why| why.to_string())?;
         if self.in_flight.is_empty() {
             self.last_progress = at;
         }
@@ -278,8 +276,7 @@ where
         }
         while self.timer.poll_unpin(context).is_ready() {
             let transfer_seconds =
-                self.stream.in_flight.load(Ordering::Relaxed).min(MAX_BYTES_IN_FLIGHT_TO_PEER)
-                    / MIN_BYTES_PER_SECOND;
+                self.stream.in_flight.load(Ordering::Relaxed).min(APPEND_WINDOW_BYTES) / MIN_BYTES_PER_SECOND;
             let deadline = self.last_progress + self.timeout + Duration::from_secs(transfer_seconds as u64);
             if deadline <= clock::now() {
                 return true;

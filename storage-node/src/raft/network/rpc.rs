@@ -7,14 +7,12 @@ use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use proto::internal::peer_client::PeerClient;
 use proto::internal::peer_server::{Peer, PeerServer};
+use state_machine::sizes::MAX_MESSAGE_BYTES;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tower::service_fn;
 
 use crate::seams::network::{self, ConnectFuture};
 
-/// The maximum size of a message, in both directions. tonic's default of 4 MiB is too small for the
-/// largest entries.
-pub const MAX_MESSAGE_BYTES: usize = 20 << 20;
 /// A connection is closed if a ping is not answered within this time. All requests on it fail.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between pings.

@@ -13,12 +13,11 @@ use futures::Stream;
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::internal::{Frame, Hello, Message};
+use state_machine::sizes::MAX_FRAME_BYTES;
 
 use super::counters::Counters;
 use crate::memory::Reservation;
 
-/// The maximum size of a frame with more than one message.
-pub(super) const MAX_FRAME_BYTES: usize = 4 << 20;
 /// The maximum number of messages in a frame.
 const MAX_FRAME_MESSAGES: usize = 1024;
 

@@ -21,11 +21,12 @@ use placement::NodeId;
 use prost::Message as _;
 use proto::internal::message::Body;
 use proto::internal::{Frame, Message, Rejected};
+use state_machine::sizes::{MAX_FRAME_BYTES, MAX_MESSAGE_BYTES};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::rpc::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_MESSAGE_BYTES};
-use super::send_queue::{Frames, MAX_FRAME_BYTES};
+use super::rpc::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
+use super::send_queue::Frames;
 use crate::memory::{Holder, Pool, Purpose, Reservation, UserId};
 use crate::seams::clock;
 use crate::seams::network::ByteStream;

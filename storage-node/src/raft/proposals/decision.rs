@@ -5,8 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Backlog;
-use super::pacer::{MAX_ENTRIES_IN_FLIGHT, Pacer};
+use super::latency::Latency;
 
+/// The most entries of a group in flight.
+const MAX_ENTRIES_IN_FLIGHT: usize = 32;
 /// No entry follows one that is this late, and it no longer counts towards the share of its table. Its group has
 /// probably lost its majority, and each further entry would have an unknown outcome.
 pub(super) const OVERDUE_THRESHOLD: Duration = Duration::from_millis(500);
@@ -22,7 +24,7 @@ pub(super) struct Inputs<'a> {
     /// Whether the leader knows the effects of all of them. Otherwise it cannot evaluate a write.
     pub knows_effects: bool,
     pub max_entry_bytes: usize,
-    pub pacer: &'a Pacer,
+    pub latency: &'a Latency,
 }
 
 /// What the proposer does, unless an entry completes first.
@@ -30,30 +32,27 @@ pub(super) struct Inputs<'a> {
 pub(super) enum Decision {
     Propose,
     AwaitProposal,
-    /// Decide again at this time, or after a further proposal.
-    AwaitTime(Instant),
     AwaitFullEntry,
     AwaitCompletion,
 }
 
 pub(super) fn decide(inputs: Inputs<'_>) -> Decision {
-    let Inputs { now, backlog, pacer, .. } = inputs;
+    let Inputs { now, backlog, latency, .. } = inputs;
     let Some(oldest) = inputs.oldest else {
         return if backlog.is_some() { Decision::Propose } else { Decision::AwaitProposal };
     };
-    if inputs.entries_in_flight >= MAX_ENTRIES_IN_FLIGHT as usize
-        || now > oldest + pacer.round_trip + OVERDUE_THRESHOLD
+    if inputs.entries_in_flight >= MAX_ENTRIES_IN_FLIGHT
+        || now > oldest + latency.round_trip + OVERDUE_THRESHOLD
         || !inputs.knows_effects && backlog.is_some_and(|backlog| backlog.begins_with_write)
     {
         return Decision::AwaitCompletion;
     }
-    match (backlog, pacer.next_entry_at()) {
+    match backlog {
         // A full entry gains nothing by waiting.
-        (Some(backlog), _) if backlog.bytes >= inputs.max_entry_bytes => Decision::Propose,
-        (_, None) => Decision::AwaitFullEntry,
-        (None, Some(_)) => Decision::AwaitProposal,
-        (Some(_), Some(at)) if at <= now => Decision::Propose,
-        (Some(_), Some(at)) => Decision::AwaitTime(at),
+        Some(backlog) if backlog.bytes >= inputs.max_entry_bytes => Decision::Propose,
+        _ if !latency.is_network_slow() => Decision::AwaitFullEntry,
+        None => Decision::AwaitProposal,
+        Some(_) => Decision::Propose,
     }
 }
 
@@ -65,9 +64,8 @@ mod tests {
     #[test]
     fn a_write_follows_entries_in_flight_if_their_effects_are_known_and_waiting_gains_nothing() {
         let now = clock::now();
-        let loopback = Pacer::new(now);
-        let mut slow = Pacer::new(now);
-        slow.round_trip = Duration::from_millis(10);
+        let loopback = Latency::new(Duration::ZERO);
+        let slow = Latency::new(Duration::from_millis(10));
         let backlog = |bytes, begins_with_write| Some(Backlog { bytes, begins_with_write });
         let busy = Inputs {
             now,
@@ -76,7 +74,7 @@ mod tests {
             oldest: Some(now),
             knows_effects: true,
             max_entry_bytes: 100,
-            pacer: &slow,
+            latency: &slow,
         };
         for (inputs, expected) in [
             (busy, Decision::Propose),
@@ -85,9 +83,9 @@ mod tests {
             (Inputs { knows_effects: false, backlog: backlog(1, false), ..busy }, Decision::Propose),
             (Inputs { now: now + 2 * OVERDUE_THRESHOLD, ..busy }, Decision::AwaitCompletion),
             (Inputs { entries_in_flight: 32, ..busy }, Decision::AwaitCompletion),
-            (Inputs { pacer: &loopback, ..busy }, Decision::AwaitFullEntry),
-            (Inputs { pacer: &loopback, backlog: backlog(100, true), ..busy }, Decision::Propose),
-            (Inputs { pacer: &loopback, entries_in_flight: 0, oldest: None, ..busy }, Decision::Propose),
+            (Inputs { latency: &loopback, ..busy }, Decision::AwaitFullEntry),
+            (Inputs { latency: &loopback, backlog: backlog(100, true), ..busy }, Decision::Propose),
+            (Inputs { latency: &loopback, entries_in_flight: 0, oldest: None, ..busy }, Decision::Propose),
         ] {
             assert_eq!(decide(inputs), expected, "{inputs:?}");
         }

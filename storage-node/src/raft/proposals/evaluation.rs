@@ -17,8 +17,8 @@ use state_machine::partition::operations::wrong_epoch;
 use state_machine::partition::{CommandResult, Descriptor};
 
 use super::{EntryResult, Proposals, ProposeError, QueuedProposal};
-use crate::admission::EntryLimits;
-use crate::memory::{Holder, Pools, Purpose, Reservation, UserId};
+use crate::admission::Load;
+use crate::memory::{Holder, Purpose, Reservation, UserId};
 use crate::raft::raft_state_machine::AppliedState;
 use crate::seams::{clock, runtime, threads};
 
@@ -36,8 +36,7 @@ pub struct EvaluationDriver {
     group: PartitionId,
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
-    pools: Pools,
-    limits: Arc<EntryLimits>,
+    load: Arc<Load>,
     /// The memory that the last evaluation has not found.
     awaited: Option<(Tier, Holder)>,
     /// Absent until there are writes.
@@ -85,10 +84,9 @@ impl EvaluationDriver {
         group: PartitionId,
         engine: Arc<dyn StateEngine>,
         applied: Arc<AppliedState>,
-        pools: Pools,
-        limits: Arc<EntryLimits>,
+        load: Arc<Load>,
     ) -> Self {
-        Self { group, engine, applied, pools, limits, awaited: None, evaluator: None }
+        Self { group, engine, applied, load, awaited: None, evaluator: None }
     }
 
     /// Whether it knows the effects of all entries in flight.
@@ -115,7 +113,7 @@ impl EvaluationDriver {
     }
 
     fn reserve(&self, tier: Tier, holder: Holder) -> impl Future<Output = TierMemory> + use<> {
-        let pool = Arc::clone(self.pools.for_evaluation(tier.memory_bytes()));
+        let pool = Arc::clone(self.load.pools.for_evaluation(tier.memory_bytes()));
         // In this tier, up to half of the memory usually is a value that becomes an effect.
         let bytes = tier.memory_bytes() * if tier == Tier::Medium { COPIES_OF_EFFECTS / 2 } else { 1 };
         async move { TierMemory { tier, reservation: pool.reserve(holder, bytes).await } }
@@ -165,7 +163,7 @@ impl EvaluationDriver {
             Some(CommandResult::EffectsApplied(collections)) => {
                 self.applied.waiters().wake(collections);
                 for (queued, response) in proposals.into_iter().zip(responses) {
-                    queued.respond_applied(response, &self.pools.requests);
+                    queued.respond_applied(response, &self.load.pools.requests);
                 }
             }
             _ => proposals.into_iter().zip(results).for_each(|(queued, result)| queued.respond(Ok(result))),
@@ -191,12 +189,12 @@ impl EvaluationDriver {
             applied: Arc::clone(&self.applied),
             descriptor,
             evaluator: self.evaluator.take().unwrap_or_else(|| {
-                Box::new(Evaluator::with_schemas(self.group, Arc::clone(&self.limits.schemas)))
+                Box::new(Evaluator::with_schemas(self.group, Arc::clone(&self.load.schemas)))
             }),
             writes,
             bounds: Bounds { now_ms, max_bytes, tier },
         };
-        let new_session_bytes = self.limits.new_session_bytes.load(Ordering::Relaxed);
+        let new_session_bytes = self.load.new_session_bytes.load(Ordering::Relaxed);
         job.evaluator.limit_new_sessions(Some(new_session_bytes).filter(|bytes| *bytes > 0));
         let mut interrupted = 0;
         let failure = loop {
@@ -230,7 +228,10 @@ impl EvaluationDriver {
                 queue.charge(user, took);
             }
             match outcome {
-                Ok(Ok(entry)) => {
+                Ok(Ok(mut entry)) => {
+                    if let Some(Ok(response)) = entry.responses.last_mut() {
+                        response.execution_us = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
+                    }
                     self.evaluator = Some(job.evaluator);
                     return Ok(NewEntry::of_writes(entry, job.writes, memory));
                 }

@@ -12,27 +12,27 @@ use placement::TableId;
 use proto::internal::effects::Base;
 use proto::internal::{CommandBatch, DiskLevel, command};
 use state_machine::partition::execution::{NoSpace, Proposal, WriteRequest};
+use state_machine::sizes::MAX_ENTRY_BYTES;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::decision::{Decision, Inputs, OVERDUE_THRESHOLD, decide};
 use super::evaluation::TierMemory;
-use super::pacer::Pacer;
-use super::{EvaluationDriver, MAX_ENTRY_BYTES, Proposals, QueuedProposal, STALL_TIMEOUT, submit};
-use crate::admission::EntryLimits;
+use super::latency::Latency;
+use super::{EvaluationDriver, Proposals, QueuedProposal, STALL_TIMEOUT, submit};
 use crate::admission::fair_share::{MIN_SHARED_BYTES, Turn};
 use crate::memory::Reservation;
 use crate::observability::metrics::Metrics;
+use crate::observability::waits::WaitCause;
 use crate::raft::group::RaftHandle;
 use crate::raft::group::leadership::Leadership;
 use crate::raft::network::peers::Peers;
-use crate::seams::clock;
 use crate::seams::simulation::{self, Rule};
+use crate::seams::{clock, threads};
 
 /// A table that has the node to itself keeps the disks and the network busy.
 const LIMITS_ALONE: Limits = Limits { entry_bytes: MAX_ENTRY_BYTES, in_flight_bytes: 2 * MAX_ENTRY_BYTES };
 /// The writes of other tables wait behind these bytes: in the peer connections, the logs and the state machines.
-pub(super) const LIMITS_WITH_NEIGHBOUR: Limits =
-    Limits { entry_bytes: 512 << 10, in_flight_bytes: 256 << 10 };
+pub(super) const LIMITS_WITH_NEIGHBOUR: Limits = Limits { entry_bytes: 256 << 10, in_flight_bytes: 64 << 10 };
 /// Further bytes in flight fill a network of this speed during its round trip.
 const NETWORK_BYTES_PER_MICROSECOND: usize = 256;
 /// How often the round trip is looked up.
@@ -56,7 +56,6 @@ pub struct Proposer {
     pub table: Option<TableId>,
     pub peers: Arc<Peers>,
     pub leadership: Arc<Leadership>,
-    pub entries: Arc<EntryLimits>,
     /// The clock for the timestamps of entries.
     pub stamp: Arc<dyn Fn() -> u64 + Send + Sync>,
     pub metrics: Arc<Metrics>,
@@ -68,7 +67,7 @@ impl Proposer {
         let proposals = &*self.proposals;
         let mut results = FuturesOrdered::new();
         let mut in_flight = VecDeque::<(Instant, Option<EntryTurn>)>::new();
-        let mut pacer = Pacer::new(clock::now());
+        let mut latency = Latency::new(Duration::ZERO);
         let mut next_lookup = clock::now();
         // The size of effects is known only after the turn. So that of the previous ones stands in for it.
         let mut effect_bytes = 0;
@@ -79,7 +78,7 @@ impl Proposer {
         while !in_flight.is_empty() || !proposals.is_closed() {
             let now = clock::now();
             if now >= next_lookup {
-                pacer.round_trip = self.round_trip();
+                latency.round_trip = self.round_trip();
                 next_lookup = now + ROUND_TRIP_INTERVAL;
             }
             let backlog = proposals.backlog();
@@ -98,13 +97,13 @@ impl Proposer {
                 oldest: in_flight.front().map(|(at, _)| *at),
                 knows_effects: driver.can_continue() || ignores_effects,
                 max_entry_bytes: limits.entry_bytes,
-                pacer: &pacer,
+                latency: &latency,
             });
-            let turn = self.turn(limits, pacer.round_trip, effect_bytes);
+            let turn = self.turn(limits, latency.round_trip, effect_bytes);
             tokio::select! {
                 biased;
                 Some((written, receivers)) = results.next() => {
-                    in_flight.pop_front().inspect(|(at, _)| pacer.record_latency(at.elapsed()));
+                    in_flight.pop_front().inspect(|(at, _)| latency.record(at.elapsed()));
                     proposals.complete_entry();
                     proposals.put_back(driver.complete(written, receivers));
                     if in_flight.is_empty() {
@@ -122,7 +121,9 @@ impl Proposer {
                     self.check_disks(&mut taken);
                     self.leadership.renew_lease().await;
                     let count = taken.len();
+                    let activity = proposals.begin(WaitCause::Execution);
                     let entry = driver.entry(proposals, taken, (self.stamp)(), limits.entry_bytes, memory).await;
+                    drop(activity);
                     let Ok(mut entry) = entry.map_err(|waiting| proposals.put_back(waiting)) else {
                         proposals.complete_entry();
                         if let Some((user, reservation)) = driver.awaited_memory() {
@@ -143,7 +144,6 @@ impl Proposer {
                     } else {
                         self.metrics.entries_pipelined.inc();
                     }
-                    pacer.record_proposal(now);
                     in_flight.push_back((now, turn));
                     let result = submit(&self.raft, entry.batch).await;
                     results.push_back(hold(entry.memory, result).map(|written| (written, entry.receivers)));
@@ -178,9 +178,6 @@ impl Proposer {
     async fn wait(&self, decision: Decision) {
         match decision {
             Decision::AwaitProposal => self.proposals.wait().await,
-            Decision::AwaitTime(at) => {
-                drop(tokio::time::timeout_at(at, self.proposals.arrived.notified()).await);
-            }
             Decision::AwaitFullEntry => self.proposals.filled.notified().await,
             Decision::Propose | Decision::AwaitCompletion => std::future::pending().await,
         }
@@ -188,7 +185,7 @@ impl Proposer {
 
     fn limits(&self, queued: Option<usize>, now: Instant) -> Limits {
         let table = self.table.filter(|_| queued >= Some(MIN_SHARED_BYTES));
-        match table.is_some_and(|table| self.entries.recent_writes.has_neighbour(table, now)) {
+        match table.is_some_and(|table| self.peers.load().recent_writes.has_neighbour(table, now)) {
             true => LIMITS_WITH_NEIGHBOUR,
             false => LIMITS_ALONE,
         }
@@ -198,7 +195,7 @@ impl Proposer {
     async fn turn(&self, limits: Limits, round_trip: Duration, effect_bytes: usize) -> Option<EntryTurn> {
         let table = self.table?;
         let lifetime = round_trip + OVERDUE_THRESHOLD;
-        let threads = tokio::runtime::Handle::current().metrics().num_workers();
+        let threads = threads::worker_count();
         let bytes = || {
             self.proposals
                 .backlog()
@@ -208,11 +205,16 @@ impl Proposer {
         };
         let capacity = threads * limits.in_flight_bytes
             + round_trip.as_micros() as usize * NETWORK_BYTES_PER_MICROSECOND;
-        let share = match bytes() >= MIN_SHARED_BYTES {
-            true => Some(self.entries.bytes.acquire(table, capacity, lifetime, bytes).await),
-            false => None,
-        };
-        let slot = self.entries.slots.acquire(threads, round_trip, lifetime).await;
+        let load = self.peers.load();
+        let mut share = None;
+        if bytes() >= MIN_SHARED_BYTES {
+            let _activity = self.proposals.begin(WaitCause::EntryBytes);
+            let acquired = load.entry_bytes.acquire(table, capacity, lifetime, bytes);
+            share = Some(load.waits[WaitCause::EntryBytes].wait(acquired).await);
+        }
+        let activity = self.proposals.begin(WaitCause::EntrySlots);
+        let slot = load.entry_slot(threads, round_trip, lifetime).await;
+        drop(activity);
         // Requests that have arrived join this entry, and the groups of a round begin together.
         tokio::task::yield_now().await;
         Some((share, slot))

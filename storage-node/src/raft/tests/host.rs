@@ -13,7 +13,6 @@ use state_machine::keys;
 use state_machine::memory::MemoryState;
 
 use super::replica_node::TIMING;
-use crate::memory::Pools;
 use crate::raft::groups::{Groups, Parts};
 use crate::raft::log::memory::MemoryEngine;
 use crate::raft::log::{Log, LogOptions};
@@ -97,8 +96,6 @@ pub async fn open_groups(node: &Node, log: &Arc<Log>, engine: &Arc<dyn StateEngi
         log: Arc::clone(log),
         engine: Arc::clone(engine),
         peers: Arc::clone(&node.peers),
-        pools: Pools::default(),
-        entries: Arc::default(),
         timing: TIMING,
         stamp: Arc::new(move || clock_ms.fetch_add(1, Ordering::Relaxed)),
         process_began: clock::now(),

@@ -20,7 +20,6 @@ use state_machine::partition::{CommandResult, Descriptor};
 
 use super::eventually;
 use super::host::open_log;
-use crate::memory::Pools;
 use crate::raft::group::StartOptions;
 use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
@@ -197,8 +196,6 @@ async fn start(
         log: log.store(GROUP, ReplicaId(number)).unwrap(),
         engine: Arc::clone(engine),
         peers: Arc::clone(&node.peers),
-        pools: Pools::default(),
-        entries: Arc::default(),
         timing: TIMING,
         stamp: Arc::new(|| CLOCK_MS.get()),
         guard,
@@ -213,8 +210,7 @@ async fn start(
         timing: TIMING,
         processors: 1.0,
         liveness: Arc::clone(node.peers.liveness()),
-        entries: Arc::default(),
-        requests: Arc::clone(&group.pools.requests),
+        load: Arc::clone(node.peers.load()),
     };
     let replica = Arc::downgrade(&group);
     tokio::spawn(ticker.run(move |test| {

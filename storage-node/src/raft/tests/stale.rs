@@ -51,7 +51,7 @@ pub(super) fn router_of(
             page_items: 10,
             page_bytes: 1_000,
         },
-        admission: Admission::new(Arc::clone(&access), Pools::default(), &metrics),
+        admission: Admission::new(Arc::clone(&access), Arc::default()),
         access,
         map_refresh: Arc::default(),
         slow: Arc::new(SlowOperations::new(None, metrics.registry(), WallClock::default())),

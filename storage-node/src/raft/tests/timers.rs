@@ -363,7 +363,7 @@ async fn a_starved_group_serves_requests_although_each_response_comes_after_the_
         site.node.add_replica(GROUP.0, site.number, Arc::new(slow));
     }
     for _ in 0..5 {
-        three.sites[leader].node.peers.liveness().record_starvation();
+        three.sites[leader].node.peers.load().report(crate::admission::Signal::MissedHeartbeat);
         group.propose(put("key", "second"), None).await.unwrap();
         sleep(TIMING.node_timeout()).await;
         assert!(!group.lease_holds());

@@ -23,7 +23,7 @@ async fn leader() -> ReplicaNode {
 #[tokio::test]
 async fn a_large_write_waits_for_memory_and_keeps_its_place() {
     let site = leader().await;
-    let pool = &site.group.pools.large_evaluations;
+    let pool = &site.group.load.pools.large_evaluations;
     let all_memory = pool.reserve(UserId::ANONYMOUS.holder(Purpose::Logins), usize::MAX).await;
     write(&site, "key", "small").await;
     let mut large = pin!(site.group.propose(put("key", &"x".repeat(MAX_SMALL_MEMORY_BYTES)), None));
@@ -38,7 +38,7 @@ async fn a_large_write_waits_for_memory_and_keeps_its_place() {
 #[tokio::test]
 async fn a_write_that_waits_for_memory_delays_no_other_user() {
     let site = leader().await;
-    let pool = &site.group.pools.large_evaluations;
+    let pool = &site.group.load.pools.large_evaluations;
     let all_memory = pool.reserve(UserId::ANONYMOUS.holder(Purpose::Logins), usize::MAX).await;
     let large = PutRequest {
         key: "key".into(),

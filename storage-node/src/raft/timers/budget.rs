@@ -83,7 +83,7 @@ impl Budget {
     }
 
     #[expect(clippy::cast_sign_loss, reason = "the budget is at least 1")]
-    fn ticks(&self, tick: Tick) -> usize {
+    pub fn ticks(&self, tick: Tick) -> usize {
         match tick {
             Tick::Heartbeat => self.heartbeats as usize,
             Tick::Election => (self.heartbeats as usize).div_ceil(ELECTION_COST),

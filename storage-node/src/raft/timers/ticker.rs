@@ -7,18 +7,13 @@ use futures::future::join_all;
 use tokio::time::{sleep_until, timeout_at};
 
 use super::budget::{Budget, Tick};
-use crate::admission::EntryLimits;
-use crate::memory::Pool;
+use crate::admission::{Load, State};
 use crate::raft::network::liveness::Liveness;
 use crate::raft::{Group, Timing};
 use crate::seams::{clock, runtime, simulation};
 
-/// A check is late after this part of the heartbeat interval.
-const LATENESS_DIVISOR: u32 = 2;
 /// The announced delay falls by this part with each check, and at least by the interval.
 const DELAY_DECAY_DIVISOR: u32 = 8;
-/// More than this part of the memory for requests is a backlog that can delay heartbeats.
-const BACKLOG_DIVISOR: usize = 4;
 /// A simulated node is busy at one of this many checks. Its budget then wanders through its whole range.
 const SIMULATED_CHECKS_PER_OVERLOAD: u64 = 40;
 
@@ -27,9 +22,7 @@ pub struct Ticker {
     pub timing: Timing,
     pub processors: f64,
     pub liveness: Arc<Liveness>,
-    pub entries: Arc<EntryLimits>,
-    /// The memory for requests.
-    pub requests: Arc<Pool>,
+    pub load: Arc<Load>,
 }
 
 impl Ticker {
@@ -43,7 +36,11 @@ impl Ticker {
         loop {
             sleep_until(due).await;
             let now = clock::now();
-            self.measure_load(now - due, &mut budget);
+            self.load.report_timer(now - due, interval);
+            let is_busy =
+                self.load.is(State::Busy) || simulation::happens_once_in(SIMULATED_CHECKS_PER_OVERLOAD);
+            budget.adapt(now - due, is_busy);
+            self.load.timer_budget.set(budget.ticks(Tick::Heartbeat) as u64);
             due = now + interval;
 
             let processes = self.liveness.processes(self.timing.node_timeout());
@@ -72,39 +69,5 @@ impl Ticker {
             // A replica that hangs must not delay the others.
             let _ = timeout_at(due, join_all(heartbeats)).await;
         }
-    }
-
-    fn measure_load(&self, lateness: Duration, budget: &mut Budget) {
-        let interval = self.timing.heartbeat_interval;
-        if expects_late_messages(lateness, interval, &self.requests) {
-            self.liveness.record_starvation();
-        }
-        let is_busy = lateness > interval / LATENESS_DIVISOR
-            || self.entries.slots.is_overloaded()
-            || simulation::happens_once_in(SIMULATED_CHECKS_PER_OVERLOAD);
-        budget.adapt(lateness, is_busy);
-    }
-}
-
-/// The first late check may already exceed the election timeout. Requests take their memory before they take
-/// processor time, so a backlog warns the other nodes earlier.
-fn expects_late_messages(lateness: Duration, interval: Duration, requests: &Pool) -> bool {
-    lateness > interval || requests.required() > requests.capacity() / BACKLOG_DIVISOR
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::memory::{Purpose, UserId};
-
-    #[test]
-    fn a_backlog_of_requests_warns_before_a_check_is_late() {
-        let interval = Duration::from_millis(100);
-        let requests = Pool::new(100);
-        let mut backlog = requests.try_reserve(UserId::ANONYMOUS.holder(Purpose::Logins), 25).unwrap();
-        assert!(!expects_late_messages(interval, interval, &requests));
-        assert!(expects_late_messages(interval * 2, interval, &requests));
-        backlog.resize(26).unwrap();
-        assert!(expects_late_messages(Duration::ZERO, interval, &requests));
     }
 }

@@ -15,7 +15,7 @@ use futures::FutureExt;
 use placement::empty_key::stored_key;
 use prost::Message;
 use proto::TypedOperation as _;
-use proto::internal::{ExecuteRequest, ExecuteResponse, PartitionRequest};
+use proto::internal::{ExecuteRequest, ExecuteResponse, PartitionRequest, PartitionResponse};
 use proto::v1::{Failure, Reason};
 use state_machine::engine::{PinnedState, StateEngine, StateResult, StateView};
 use state_machine::partition::descriptor::Descriptor;
@@ -106,6 +106,7 @@ pub(super) fn begin(
                 return Err(LocalError::NoLeader);
             }
         }
+        let mut execution_us = 0;
         let outcome = match outcome {
             Some(outcome) => outcome,
             None => {
@@ -129,7 +130,11 @@ pub(super) fn begin(
                     {
                         Err(LocalError::NoLeader)
                     }
-                    result => ExecuteRequest::response(result?).map_err(LocalError::Failed),
+                    result => {
+                        let response = result?;
+                        execution_us = response.execution_us;
+                        ExecuteRequest::response(response).map_err(LocalError::Failed)
+                    }
                 }?
             }
         };
@@ -145,7 +150,7 @@ pub(super) fn begin(
             }
             None => {}
         }
-        Ok(outcome.into())
+        Ok(PartitionResponse { execution_us, ..outcome.into() })
     }
     .boxed()
 }
@@ -173,7 +178,7 @@ fn awaited_keys(request: &ExecuteRequest) -> Vec<Bytes> {
 /// Reserves the memory that a blocking command holds on the leader.
 fn reserve_wait(group: &Group, request: &ExecuteRequest, holder: Holder) -> Result<PartialResults, Failure> {
     let words: usize = request.commands.iter().map(|line| line.words.len()).sum();
-    let mut memory = PartialResults::new(&group.pools.requests, holder);
+    let mut memory = PartialResults::new(&group.load.pools.requests, holder);
     memory.grow_to(request.encoded_len() + words * AWAITED_WORD_BYTES).map(|()| memory)
 }
 
@@ -236,9 +241,9 @@ async fn read_on_thread(
     Snapshot { state, descriptor, clocks, revision, tier }: Snapshot,
 ) -> Result<ExecuteResponse, Interruption> {
     let (pool, purpose) = match tier {
-        Tier::Inline | Tier::Thread => (&group.pools.evaluations, Purpose::Reads(descriptor.table)),
-        Tier::Medium => (&group.pools.reads, Purpose::Scans(descriptor.table)),
-        Tier::Large => (&group.pools.large_evaluations, Purpose::Scans(descriptor.table)),
+        Tier::Inline | Tier::Thread => (&group.load.pools.evaluations, Purpose::Reads(descriptor.table)),
+        Tier::Medium => (&group.load.pools.reads, Purpose::Scans(descriptor.table)),
+        Tier::Large => (&group.load.pools.large_evaluations, Purpose::Scans(descriptor.table)),
     };
     let memory = pool.reserve(user.holder(purpose), tier.memory_bytes()).await;
     let request = request.clone();

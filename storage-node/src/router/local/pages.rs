@@ -77,7 +77,7 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
         } else {
             SMALL_PAGE_BYTES
         };
-        let memory = group.pools.reads.reserve(user.holder(purpose), bytes);
+        let memory = group.load.pools.reads.reserve(user.holder(purpose), bytes);
         let memory = tokio::time::timeout_at(deadline, memory).await;
         let memory = memory.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
         // The reservation lasts until the page has left the thread, also if the request is cancelled.

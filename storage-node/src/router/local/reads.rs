@@ -109,7 +109,7 @@ async fn read_in_lowest_tier(
     let bytes = large_bytes
         .filter(|_| kind.key().is_some())
         .map_or(MAX_OPERATION_READ_BYTES, |bytes| bytes + MAX_THREAD_BYTES);
-    let _memory = group.pools.reads.reserve(user.holder(Purpose::Scans(table)), bytes).await;
+    let _memory = group.load.pools.reads.reserve(user.holder(Purpose::Scans(table)), bytes).await;
     let outcome = read_in_tier(group, kind, Tier::Medium).await;
     // Otherwise any number of former workers could encode values that no pool counts.
     threads::return_to_worker().await;

@@ -416,6 +416,7 @@ fn kind_of(problem: problem::Kind) -> Option<Kind> {
         | Cause::StorageQuotaExceeded
         | Cause::RateQuotaExceeded
         | Cause::FailedOperations
+        | Cause::HotKey
         | Cause::SlowOperations => Some(Kind::Operations),
         Cause::BackupOverdue
         | Cause::RestoreTestOverdue

@@ -37,6 +37,9 @@ const TAKEOVER_MS: u64 = 30_000;
 const MIN_STALL_MS: u64 = 5 * SECOND;
 /// Fewer operations say nothing about a table.
 pub const MIN_OPERATIONS: u64 = 20;
+/// A key is hot if it has this many calls in a second, and more than this part of those on its table.
+const MIN_HOT_KEY_CALLS: u64 = 500;
+const HOT_KEY_DIVISOR: u64 = 3;
 
 /// What a symptom belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -287,15 +290,20 @@ pub(super) fn load_symptoms(load: NodeLoad) -> impl Iterator<Item = (Kind, u64)>
     checks.into_iter().filter(|(exists, ..)| *exists).map(|(_, kind, age_ms)| (kind, age_ms))
 }
 
-/// The tables on which more than 1 % of the recent operations were slow or failed, according to the nodes
-/// that received them.
+/// The tables on which more than 1 % of the recent operations were slow or failed, and those with a hot key,
+/// according to the nodes that received the operations.
 pub(super) fn operation_symptoms<'a>(
     map: &PartitionMap,
     reports: impl Iterator<Item = &'a OperationsReport>,
 ) -> Vec<Symptom> {
     let mut tables: BTreeMap<&str, OperationsReport> = BTreeMap::new();
+    let mut keys: BTreeMap<&str, BTreeMap<u32, u64>> = BTreeMap::new();
     for report in reports {
+        if let Some(key) = report.hottest_key {
+            *keys.entry(&report.table).or_default().entry(key.hash).or_default() += key.calls;
+        }
         let sum = tables.entry(&report.table).or_default();
+        sum.calls += report.calls;
         sum.completed += report.completed;
         sum.failed += report.failed;
         sum.slow += report.slow;
@@ -312,6 +320,10 @@ pub(super) fn operation_symptoms<'a>(
             if count * 100 > sum.completed {
                 symptoms.push(Symptom { kind, subject, age_ms: 0 });
             }
+        }
+        let hottest = keys.get(name).and_then(|keys| keys.values().max());
+        if hottest.is_some_and(|calls| *calls >= MIN_HOT_KEY_CALLS && *calls > sum.calls / HOT_KEY_DIVISOR) {
+            symptoms.push(Symptom { kind: Kind::HotKey, subject, age_ms: 0 });
         }
     }
     symptoms

@@ -17,6 +17,7 @@
   only: /operations/1/node
   cases: [{table: unused}, {node: node-2}, {limit: 1}]
 
+- {methods: [Top], phase: Admin, only: /missing_nodes, cases: [{table: unused}, {limit: 51}]}
 - {methods: [DescribeTable], phase: Admin, only: /table/name, cases: [{name: other}]}
 - {methods: [DescribeTable], phase: Admin, only: /keys, cases: [{count_keys: KEY_COUNTING_EXACT}]}
 - {methods: [ListPartitions], phase: Admin, only: /partitions/0/table_name, cases: [{table: other}]}

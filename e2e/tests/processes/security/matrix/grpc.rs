@@ -16,7 +16,7 @@ use proto::v1::{
     ListSlowOperationsRequest, ListTablesRequest, ListUsersRequest, MapRequest, ModifyRequest,
     PlanRebalanceRequest, PutRequest, PutTokenIssuerRequest, PutUserRequest, QueryRequest, ScanRequest,
     SetClusterVersionRequest, SettingsHistoryRequest, StartMovesRequest, StatusRequest, StreamRequest,
-    StreamResponse, TxnRequest, WatchRequest, interest, modify_request, result, watch_request,
+    StreamResponse, TopRequest, TxnRequest, WatchRequest, interest, modify_request, result, watch_request,
 };
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -87,6 +87,7 @@ pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
         ("Admin/ListSettings", Level::Inspect, encoded(&ListSettingsRequest::default())),
         ("Admin/ListEvents", Level::Inspect, encoded(&ListEventsRequest::default())),
         ("Admin/ListSlowOperations", Level::Inspect, encoded(&ListSlowOperationsRequest::default())),
+        ("Admin/Top", Level::Inspect, encoded(&TopRequest::default())),
         ("Admin/SettingsHistory", Level::Inspect, encoded(&SettingsHistoryRequest::default())),
         ("Admin/CurrentUser", Level::Inspect, encoded(&CurrentUserRequest::default())),
         (

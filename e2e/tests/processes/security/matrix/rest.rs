@@ -39,6 +39,7 @@ const RIGHTS: &[(&str, Level, &str)] = &[
     ("GET /api/v1/cluster/settings/history", Level::Inspect, ""),
     ("GET /api/v1/cluster/slow-operations", Level::Inspect, ""),
     ("GET /api/v1/cluster/status", Level::Inspect, ""),
+    ("GET /api/v1/cluster/top", Level::Inspect, ""),
     ("GET /api/v1/kv/stats", Level::Inspect, ""),
     ("GET /api/v1/session", Level::Inspect, ""),
     ("POST /api/v1/session", Level::Inspect, ""),

@@ -19,6 +19,7 @@ pub mod nodes;
 pub mod partitions;
 pub mod settings;
 pub mod slow_operations;
+pub mod top;
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -29,6 +30,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(moves::routes())
         .merge(metrics::routes())
         .merge(slow_operations::routes())
+        .merge(top::routes())
         .merge(events::routes())
         .merge(settings::routes())
         .merge(backups::routes())

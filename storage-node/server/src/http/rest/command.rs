@@ -78,7 +78,7 @@ async fn command(api: Api, request: Request) -> ApiResult {
     let request_id = idempotency::request_id(&parts)?;
     drop(body);
     api.member()?;
-    let operations = api.operations.with_caller(api.caller.clone());
+    let operations = api.operations();
     let context = api.context();
     let account = parts.extensions.get::<MemoryAccount>();
     let reserve = |bytes: usize| account.map_or(Ok(()), |account| account.grow(bytes));

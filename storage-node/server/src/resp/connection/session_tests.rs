@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
+use storage_node::observability::waits::WaitCounters;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader, DuplexStream};
 
@@ -160,7 +161,8 @@ impl Cluster {
     async fn start() -> Self {
         let folder = TempDir::new().unwrap();
         let node = node_for_tests::start_cluster(&folder, OTHER_TABLE, 1).await;
-        let limits = ConnectionLimits::new(100, Arc::clone(&node.admission.pools.requests));
+        let limits =
+            ConnectionLimits::new(100, Arc::clone(&node.admission.pools.requests), WaitCounters::default());
         let cluster = Self { node, shared: Shared::new(Connections::sharing(limits)), _folder: folder };
         cluster.connect().expect("SET k v", "+OK").await;
         cluster

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use commands::Reply;
+use proto::v1::{TopRow, TopUsage};
 use storage_node::observability::metrics::{Operation, Outcome};
-use storage_node::observability::slow::{RedisCall, SlowOperation};
+use storage_node::observability::slow::SlowOperation;
 use storage_node::seams::clock;
 
 use super::Session;
@@ -46,6 +47,16 @@ impl Session {
         };
         let operations = &self.server.operations;
         let client = &self.registration.client.presence;
+        // The others reach the sample through the router.
+        if matches!(verb, C::DbSize | C::Publish(_)) {
+            let bytes = size_of_words(words) as f64;
+            let usage = TopUsage { calls: 1.0, bytes, seconds: took.as_secs_f64(), execution_seconds: 0.0 };
+            operations.node().metrics.requests.record(usage, || TopRow {
+                table: self.table.to_string(),
+                operation: command.to_uppercase(),
+                ..client.describe(operations.protocol(), operations.caller())
+            });
+        }
         operations.node().slow.record(operations.protocol(), took, || SlowOperation {
             protocol: operations.protocol(),
             operation,
@@ -57,13 +68,11 @@ impl Session {
             waited: Duration::ZERO,
             attempts: 0,
             forwarded_to: None,
-            redis: RedisCall {
-                command,
-                script: String::new(),
-                user: operations.caller().user_name(),
-                client_address: client.address(),
-                client_name: client.name(),
-            },
+            command,
+            script: "",
+            user: operations.caller().user_name(),
+            client_address: client.address(),
+            client_name: client.name(),
         });
     }
 

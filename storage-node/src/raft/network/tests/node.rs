@@ -19,7 +19,6 @@ use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
 use super::simulated;
-use crate::memory::Pools;
 use crate::raft::network::acceptor::accept;
 use crate::raft::network::counters::Counters;
 use crate::raft::network::endpoint::{Endpoint, Replicas};
@@ -109,7 +108,7 @@ impl Node {
         let settings = PeerSettings::default();
         let addresses = Arc::clone(book) as Arc<dyn AddressBook>;
         let peers =
-            Peers::new(identity, addresses, settings, scratch, Arc::clone(&throttle), sent, Pools::default());
+            Peers::new(identity, addresses, settings, scratch, Arc::clone(&throttle), sent, Arc::default());
         let holds = Arc::new(TestReplicas::default());
         let inbound = Arc::new(Inbound::new(
             &peers,

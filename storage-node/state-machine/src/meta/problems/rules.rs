@@ -20,7 +20,7 @@ pub struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/operating/observability.md` has the same table.
-pub const RULES: [Rule; 31] = [
+pub const RULES: [Rule; 32] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
@@ -152,7 +152,14 @@ pub const RULES: [Rule; 31] = [
         severities: &[(0, Severity::Info), (MINUTE, Severity::Warning)],
         one: "operations on NAME are slow: the p99 latency is over a second",
         several: "tables have a p99 latency of over a second",
-        advice: "See `trilith cluster slow`. Often the disks or processors are overloaded.",
+        advice: "`trilith top` shows who causes the load, and where requests wait.",
+    },
+    Rule {
+        kind: Kind::HotKey,
+        severities: &[(5 * SECOND, Severity::Info)],
+        one: "one key has over a third of the calls on NAME, and a split cannot spread them",
+        several: "tables have a key with over a third of their calls, and splits cannot spread them",
+        advice: "`trilith top` names the key. Cache it in the clients, or divide it into several.",
     },
     Rule {
         kind: Kind::StorageQuotaExceeded,

@@ -158,6 +158,25 @@ fn slow_and_failed_operations_are_counted_over_all_nodes() {
 }
 
 #[test]
+fn a_key_is_hot_if_it_has_a_third_of_the_calls_of_all_nodes() {
+    let state = cluster(1);
+    let is_hot = |nodes: &[(u64, u32, u64)]| {
+        let reports = nodes.iter().map(|&(calls, hash, key_calls)| OperationsReport {
+            completed: 10 * calls,
+            calls,
+            hottest_key: Some(proto::internal::HottestKey { hash, calls: key_calls }),
+            ..OperationsReport::default()
+        });
+        let reports: Vec<_> = reports.collect();
+        operation_symptoms(state.map(), reports.iter()).iter().any(|symptom| symptom.kind == Kind::HotKey)
+    };
+    assert!(is_hot(&[(600, 1, 300), (600, 1, 300)]));
+    assert!(!is_hot(&[(600, 1, 300), (600, 2, 300)]), "the keys differ");
+    assert!(!is_hot(&[(400, 1, 400)]), "the table is not busy");
+    assert!(!is_hot(&[(3_000, 1, 1_000)]), "the other keys have most calls");
+}
+
+#[test]
 fn a_failed_backup_is_a_problem_with_its_reason_and_so_is_a_missing_one() {
     let mut state = cluster(1);
     let job = BackupJob { id: "a".to_owned(), ..BackupJob::default() };

@@ -14,7 +14,7 @@ use proto::request::RequestKind;
 use proto::v1::{BatchResponse, Failure, Reason, Result as OperationResult};
 
 use super::draft::{EffectSize, LOOKUP_BYTES};
-use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, MeteredResult, Stop, Tier};
+use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MeteredResult, Stop, Tier};
 use super::native::NativeUnit;
 use super::retry_shares::RetryShares;
 use super::store::Writer;
@@ -25,6 +25,7 @@ use crate::partition::request_ids::{self, PendingRequestIds};
 use crate::partition::sessions::{
     MAX_RESPONSE_BYTES, PendingSessions, SESSION_MEMORY, Verdict, stored_response, unknown,
 };
+use crate::sizes::MAX_WRITTEN_BYTES;
 
 /// A batch or an expiry begins no further operation after this much work, so that other requests get their turn.
 const MAX_BATCH_WORK_BYTES: usize = MAX_WORK_BYTES / 4;

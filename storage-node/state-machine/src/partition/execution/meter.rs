@@ -4,7 +4,7 @@
 //! one. Only the limits of the highest tier reject it. They count bytes, so they do not depend on the load.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use proto::failure;
@@ -12,26 +12,27 @@ use proto::v1::{Failure, Limit};
 
 use super::Interruption;
 use crate::engine::StateError;
+use crate::sizes::MAX_WRITTEN_BYTES;
 
 /// The most work, as bytes that are read. It delays all writes to the partition.
 pub const MAX_WORK_BYTES: usize = 256 << 20;
 /// The most memory of one command, without its effects and its encoded reply.
 pub const MAX_MEMORY_BYTES: usize = 64 << 20;
-/// The most bytes in the effects and the replies of a request. They must fit into one message between nodes,
-/// together with an entry of other requests.
-pub const MAX_WRITTEN_BYTES: usize = 17 << 20;
 /// No further write begins once replicas must derive this much: index entries, deletes of tree nodes, and
 /// values that they copy. So a single item can always be deleted.
 pub const MAX_DERIVED_BYTES: usize = 16 << 20;
 /// More memory needs [`Tier::Medium`].
 pub const MAX_SMALL_MEMORY_BYTES: usize = 4 << 20;
 /// A value of the largest default size fits, together with its copy.
-const MAX_MEDIUM_MEMORY_BYTES: usize = 17 << 20;
+const MAX_MEDIUM_MEMORY_BYTES: usize = MAX_WRITTEN_BYTES;
 const MAX_INLINE_WORK_BYTES: usize = 512 << 10;
 /// The most work and memory of a command that runs only to prefetch its tree nodes.
 pub const MAX_REHEARSAL_BYTES: usize = 128 << 10;
 /// The first records count until the command ends. That saves an allocation for each.
 const MAX_UNTRACKED_BYTES: usize = 256 << 10;
+
+/// The rejections of all meters that the node has not taken for its metrics yet.
+pub static METER_REJECTIONS: AtomicU64 = AtomicU64::new(0);
 
 /// Where an evaluation runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -217,6 +218,7 @@ pub(super) fn check_limit(what: Limit, limit: usize, actual: usize) -> MeteredRe
 
 #[cold]
 fn over_limit(what: Limit, limit: usize, actual: usize) -> Failure {
+    METER_REJECTIONS.fetch_add(1, Ordering::Relaxed);
     let mut failure = failure::over_limit(what, limit as u64, actual as u64);
     failure.message.push_str("; nothing was done: use fewer keys or elements at once");
     failure

@@ -12,7 +12,7 @@ use commands::{Command, Context, Environment, Error, Reply, Store};
 use placement::Slot;
 use proto::internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse, WatchedKey};
 
-use super::meter::{MAX_SMALL_MEMORY_BYTES, MAX_WRITTEN_BYTES, Meter, Tier};
+use super::meter::{MAX_SMALL_MEMORY_BYTES, Meter, Tier};
 use super::redis_store::RedisStore;
 use super::store::{PartitionStore, Writer};
 use super::{Host, Interruption, ReadView};
@@ -21,6 +21,7 @@ use crate::partition::descriptor::Descriptor;
 use crate::partition::read::Clocks;
 use crate::partition::read_set::ReadProgress;
 use crate::partition::removals::Removals;
+use crate::sizes::MAX_WRITTEN_BYTES;
 
 /// The size of a reply in a response, without its contents.
 const REPLY_OVERHEAD_BYTES: usize = 8;

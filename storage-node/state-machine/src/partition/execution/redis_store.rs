@@ -11,12 +11,13 @@ use proto::internal::{
 use proto::v1::error_detail::Detail;
 use proto::v1::{ContentKind, Failure, Limit};
 
-use super::meter::{MAX_WRITTEN_BYTES, MeteredResult, Stop, Tier, check_limit};
+use super::meter::{MeteredResult, Stop, Tier, check_limit};
 use super::redis::Unit;
 use super::store::PartitionStore;
 use super::{Interruption, Subscribers};
 use crate::item::StoredItem;
 use crate::partition::removals::Removals;
+use crate::sizes::MAX_WRITTEN_BYTES;
 
 /// The most bytes of a channel in addition to a key: `__keyspace@TABLE__:`.
 pub const CHANNEL_OVERHEAD_BYTES: usize = TableName::MAX_LENGTH + 16;

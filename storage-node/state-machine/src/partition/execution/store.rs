@@ -14,9 +14,7 @@ use proto::internal::{ChannelMessage, MessagePosition, WatchedKey};
 use proto::v1::{Failure, Limit};
 
 use super::draft::{Draft, EffectSize, ItemChange, LOOKUP_BYTES};
-use super::meter::{
-    Cost, MAX_DERIVED_BYTES, MAX_WRITTEN_BYTES, Meter, MeteredResult, Stop, Tier, check_limit,
-};
+use super::meter::{Cost, MAX_DERIVED_BYTES, Meter, MeteredResult, Stop, Tier, check_limit};
 use super::{Interruption, NoSpace, ReadView};
 use crate::engine::StateError;
 use crate::item::{self, StoredItem};
@@ -26,6 +24,7 @@ use crate::partition::overlay::read_item;
 use crate::partition::removals::Removals;
 use crate::partition::request_ids;
 use crate::partition::sessions::MAX_RESPONSE_BYTES;
+use crate::sizes::MAX_WRITTEN_BYTES;
 
 /// By how much a partition may grow while it has no space. Consumers need that to empty their queues.
 pub const GROWTH_ALLOWANCE_BYTES: usize = 1 << 20;

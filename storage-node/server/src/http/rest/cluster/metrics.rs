@@ -13,7 +13,7 @@ use futures::stream::{self, StreamExt as _};
 use placement::{NodeId, PartitionId};
 use proto::failure;
 use proto::internal::metrics_request::Detail;
-use proto::internal::{MetricsRequest, MetricsStep, PartitionOperations};
+use proto::internal::{MetricsRequest, MetricsStep, NodeUsage, PartitionOperations};
 use serde::Serialize;
 use storage_node::node::Member;
 use storage_node::observability::history::STEP_MS;
@@ -102,8 +102,10 @@ pub struct NodeMetrics {
     pub axis: TimeAxis,
     /// The operations that the node received.
     pub operations: OperationSeries,
-    /// The used part of the processor time that was available to the node, in percent.
-    pub processor_percent: Vec<Option<f64>>,
+    /// The processor time that the node used, in cores.
+    pub processor_used_cores: Vec<Option<f64>>,
+    /// The processor time that it could have used in addition, in cores.
+    pub processor_free_cores: Vec<Option<f64>>,
     /// The memory of the process in bytes.
     pub memory_bytes: Vec<Option<u64>>,
     /// The size of the node's data on disk in bytes.
@@ -271,7 +273,8 @@ async fn by_table(member: &Member, period: Period, limit: usize) -> ClusterMetri
 
 /// Show the metrics of a node over time
 ///
-/// The operations that it received, and its processor, memory, disk and replication lag.
+/// The operations that it received, and its processor, memory, disk and replication lag. For a node that does
+/// not respond, the last hour comes from a copy on another node.
 #[utoipa::path(
     get, path = "/cluster/nodes/{node}/metrics", tag = "cluster", operation_id = "nodeMetrics",
     params(NodeInPath, PeriodParams),
@@ -286,15 +289,16 @@ async fn node_metrics(api: Api, request: Request) -> ApiResult {
     let period = Period::parse(&query, STEP_MS, 1, member.clocks.wall_ms())?;
     let sums = Sums::of(&member, period, vec![node], period.request(Detail::Node)).await;
     let usage = || sums.steps.iter().map(|step| step.sum.usage.as_ref());
-    let processor_percent = usage().map(|usage| {
-        let (used, free) = usage.map(|usage| (usage.processor_used_ms, usage.processor_free_ms))?;
-        (used + free > 0).then(|| (used as f64 * 1_000.0 / (used + free) as f64).round() / 10.0)
-    });
+    let cores = |of: fn(&NodeUsage) -> u64| {
+        let milliseconds = sums.rates(|step| step.usage.as_ref().map_or(0, of));
+        milliseconds.into_iter().map(|rate| Some(rate?.round() / 1_000.0)).collect()
+    };
     let syncs = |quantile| sums.quantiles(quantile, |step| Some(&step.usage.as_ref()?.syncs));
     let shown = NodeMetrics {
         axis: sums.axis(),
         operations: sums.operations(""),
-        processor_percent: processor_percent.collect(),
+        processor_used_cores: cores(|usage| usage.processor_used_ms),
+        processor_free_cores: cores(|usage| usage.processor_free_ms),
         memory_bytes: usage().map(|usage| Some(usage?.memory_bytes)).collect(),
         disk_used_bytes: usage().map(|usage| Some(usage?.disk_used_bytes)).collect(),
         disk_free_bytes: usage().map(|usage| Some(usage?.disk_free_bytes)).collect(),

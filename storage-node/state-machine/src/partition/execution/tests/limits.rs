@@ -6,6 +6,7 @@ use proto::v1::{
 };
 
 use super::*;
+use crate::sizes::MAX_WRITTEN_BYTES;
 
 #[test]
 #[ignore = "make test-exhaustive"]

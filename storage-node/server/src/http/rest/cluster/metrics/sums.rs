@@ -1,14 +1,13 @@
 //! The metrics of several nodes, added up by step.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use futures::stream::StreamExt as _;
 use placement::NodeId;
 use proto::internal::metrics_request::Detail;
 use proto::internal::{MetricsRequest, MetricsResponse, MetricsStep, TableOperations};
 use proto::latencies;
-use storage_node::node::Member;
+use storage_node::node::{Member, SilentNode};
 use storage_node::observability::history::{LONG_STEP_MS, SHORT_PERIOD_MS, STEP_MS};
 
 use super::{OperationSeries, TimeAxis};
@@ -127,29 +126,30 @@ impl Sums {
         sums
     }
 
-    /// Adds the response of a node, or for how long it has been silent. A silent node has no clients, but
-    /// what it did before is not known.
-    fn add(&mut self, response: Result<MetricsResponse, Duration>, now_ms: u64) {
+    /// A silent node has no clients, but what it did before is known only from the copy of its steps.
+    fn add(&mut self, response: Result<MetricsResponse, SilentNode>, now_ms: u64) {
         let Period { after_ms, step_ms, .. } = self.period;
-        let unknown = match response {
-            Ok(response) => {
-                for step in response.steps {
-                    let number = step.end_ms.saturating_sub(after_ms) / step_ms;
-                    let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
-                    if let Some(found) = index.and_then(|index| self.steps.get_mut(index)) {
-                        found.has_data = true;
-                        found.sum.add(step);
-                    }
-                }
-                response.recorded_until_ms.saturating_add(1)..u64::MAX
-            }
-            Err(silence) => {
-                let silence_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
-                0..now_ms.saturating_sub(silence_ms).saturating_add(step_ms)
+        let (steps, unknown) = match response {
+            Ok(response) => (response.steps, response.recorded_until_ms.saturating_add(1)..u64::MAX),
+            Err(SilentNode { silence, copied_steps }) => {
+                let end_ms = now_ms.saturating_sub(units::milliseconds(silence)).saturating_add(step_ms);
+                (copied_steps, 0..end_ms)
             }
         };
+        // The copy may have only a part of its first and of its last step, unless they are short.
+        let parts = usize::from(step_ms > STEP_MS);
+        let copied = steps.get(parts..steps.len().saturating_sub(parts)).filter(|_| unknown.start == 0);
+        let is_copied = |end_ms| copied.is_some_and(|steps| steps.iter().any(|step| step.end_ms == end_ms));
         for (end_ms, step) in self.period.ends().zip(&mut self.steps) {
-            step.is_incomplete |= unknown.contains(&end_ms);
+            step.is_incomplete |= unknown.contains(&end_ms) && !is_copied(end_ms);
+        }
+        for step in steps {
+            let number = step.end_ms.saturating_sub(after_ms) / step_ms;
+            let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
+            if let Some(found) = index.and_then(|index| self.steps.get_mut(index)) {
+                found.has_data = true;
+                found.sum.add(step);
+            }
         }
     }
 

@@ -15,13 +15,18 @@ fn response(steps: &[u64]) -> MetricsResponse {
     MetricsResponse { steps: steps.iter().map(step).collect(), recorded_until_ms: 30_000 }
 }
 
-fn sums(responses: Vec<Result<MetricsResponse, Duration>>) -> Sums {
+/// A node that has responded until 15 s.
+fn silent_node(copied: &[u64]) -> SilentNode {
+    SilentNode { silence: std::time::Duration::from_secs(25), copied_steps: response(copied).steps }
+}
+
+fn sums(responses: Vec<Result<MetricsResponse, SilentNode>>) -> Sums {
     let mut sums = Sums::new(PERIOD);
     responses.into_iter().for_each(|response| sums.add(response, 40_000));
     sums
 }
 
-fn reads(responses: Vec<Result<MetricsResponse, Duration>>) -> OperationSeries {
+fn reads(responses: Vec<Result<MetricsResponse, SilentNode>>) -> OperationSeries {
     sums(responses).operations("")
 }
 
@@ -41,10 +46,12 @@ fn a_step_without_any_node_is_a_gap() {
 
 #[test]
 fn the_history_of_the_other_nodes_stays_while_one_is_silent() {
-    // It has responded until 15 s.
-    let silent = sums(vec![Ok(response(&[1, 2, 3])), Err(Duration::from_secs(25))]);
+    let silent = sums(vec![Ok(response(&[1, 2, 3])), Err(silent_node(&[]))]);
     assert_eq!(silent.operations("").reads_per_second, [Some(1.0); 3]);
     assert_eq!(silent.axis().incomplete, [true, true, false]);
+    let copied = sums(vec![Ok(response(&[1, 2, 3])), Err(silent_node(&[1]))]);
+    assert_eq!(copied.operations("").reads_per_second, [Some(2.0), Some(1.0), Some(1.0)]);
+    assert_eq!(copied.axis().incomplete, [false, true, false]);
 
     let late = Ok(MetricsResponse { recorded_until_ms: 20_000, ..response(&[1, 2]) });
     let late = sums(vec![Ok(response(&[1, 2, 3])), late]);

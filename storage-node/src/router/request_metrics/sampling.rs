@@ -1,0 +1,65 @@
+//! Offers a request to the sample of its node. One random operation stands for all of a batch or a pipeline.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use proto::internal::PartitionResponse;
+use proto::v1::{TopRow, TopUsage};
+
+use super::{RedisCommand, RequestMetrics, random_position};
+use crate::observability::request_sample::MAX_KEY_BYTES;
+
+impl RequestMetrics {
+    pub(super) fn sample(&self, outcome: &PartitionResponse, took: Duration) {
+        let Some((commands, response)) = self.commands.as_ref().zip(outcome.execute()) else {
+            let took = if self.waits { Duration::ZERO } else { took };
+            return self.sample_operation(outcome.encoded_len(), took, outcome.execution_us);
+        };
+        if response.blocked.is_some() {
+            return;
+        }
+        let requests = &self.router.parts.metrics.requests;
+        let count = response.replies.len().max(1);
+        let position = random_position(count);
+        let words = commands.words_at(position).iter().chain(response.replies.get(position));
+        let bytes = count * words.map(Bytes::len).sum::<usize>();
+        let usage = TopUsage {
+            calls: count as f64,
+            bytes: bytes as f64,
+            seconds: took.as_secs_f64(),
+            execution_seconds: 0.0,
+        };
+        requests.record(usage, || self.describe(commands.at(position)));
+        if outcome.execution_us > 0 {
+            let usage =
+                TopUsage { execution_seconds: f64::from(outcome.execution_us) / 1e6, ..TopUsage::default() };
+            requests.record(usage, || self.describe(commands.at(commands.slowest)));
+        }
+    }
+
+    pub(super) fn sample_operation(&self, response_bytes: usize, took: Duration, execution_us: u32) {
+        let usage = TopUsage {
+            calls: self.parts.len().max(1) as f64,
+            bytes: (self.bytes + response_bytes) as f64,
+            seconds: took.as_secs_f64(),
+            execution_seconds: f64::from(execution_us) / 1e6,
+        };
+        // A Redis command gets here if it has failed.
+        let command = || self.commands.as_ref()?.at(0);
+        self.router.parts.metrics.requests.record(usage, || self.describe(command()));
+    }
+
+    fn describe(&self, command: Option<RedisCommand<'_>>) -> TopRow {
+        let key = command.map_or(&**self.sampled_key.as_ref().unwrap_or(&self.key), |command| command.key);
+        TopRow {
+            table: self.table.name().to_owned(),
+            // The key is a part of the request, which must not stay in memory.
+            key: (!key.is_empty()).then(|| Bytes::copy_from_slice(&key[..key.len().min(MAX_KEY_BYTES)])),
+            operation: command
+                .map_or_else(|| self.kind.label().to_owned(), |command| command.name.to_uppercase()),
+            script: command.map_or_default(|command| command.script.to_owned()),
+            ..self.client.clone().unwrap_or_default().describe(self.protocol, &self.caller)
+        }
+    }
+}
