@@ -43,6 +43,7 @@ pub mod shell;
 pub mod table;
 #[cfg(test)]
 mod tests;
+mod top;
 pub mod user;
 pub mod version;
 pub mod watch;
@@ -99,6 +100,7 @@ pub enum Command {
     /// Show the status of the cluster, like `cluster status`.
     #[command(after_help = "Examples:\n  trilith status")]
     Status,
+    Top(top::Top),
     /// Create or join a cluster, and show its status.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -218,6 +220,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<Exit> {
         Command::Import(import) => import.run(&global, &mut out).await,
         Command::Table(table) => Box::pin(table.run(&global, &mut out)).await,
         Command::Status => Box::pin(cluster::ClusterCommand::Status.run(&global, &mut out)).await,
+        Command::Top(top) => top.run(&global, &mut out).await,
         Command::Cluster(cluster) => Box::pin(cluster.run(&global, &mut out)).await,
         Command::Node(node) => node.run(&global, &mut out).await,
         Command::Config(config) => config.run(&global, &mut out).await,

@@ -102,6 +102,11 @@ impl Output {
         self.line(serde_json::to_vec(value)?)
     }
 
+    /// Erases a terminal, and moves its cursor to the top.
+    pub fn clear_screen(&mut self) -> io::Result<()> {
+        self.stdout.write_all(b"\x1b[H\x1b[2J")
+    }
+
     /// Flushes the buffer.
     pub fn flush(&mut self) -> io::Result<()> {
         self.stdout.flush()

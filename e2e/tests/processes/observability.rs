@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::commands::trilith;
 use e2e::curl::curl;
+use e2e::redis::Connection;
 use e2e::{Cluster, ClusterOptions, Scenario, until};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
@@ -18,7 +19,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
-use proto::v1::PutRequest;
+use proto::v1::{PutRequest, TopRequest, TopRow, TopUsage};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::transport::Server;
@@ -54,6 +55,55 @@ async fn every_metric_of_the_dashboard_and_the_alerts_exists() -> anyhow::Result
         "{} metrics exist, including all of the dashboard and the alerts",
         published.len()
     ));
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn top_names_a_hot_key_large_values_and_a_slow_script_on_any_node() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("top")?;
+    let cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
+    let mut connections = Vec::new();
+    for node in cluster.running() {
+        connections.push(Connection::open(cluster.redis_address(node)?).await?);
+    }
+    let rest = format!("http://{}/api/v1/kv/rest", cluster.http_address(1)?);
+    let first = |rows: &[TopRow], by: fn(TopUsage) -> f64| {
+        let value = |row: &&TopRow| by(row.usage.unwrap_or_default());
+        rows.iter().max_by(|one, other| value(one).total_cmp(&value(other))).cloned().unwrap_or_default()
+    };
+    // On a slow machine, the first requests may have left the sample.
+    until("each cause is the first of its list", async || {
+        for redis in &mut connections {
+            redis.pipeline("GET hot\r\n".repeat(20).as_bytes(), 20).await?;
+            redis
+                .run(&["EVAL", "for n = 1, 3e6 do end redis.call('SET', 'script', 1)", "1", "script"])
+                .await?;
+        }
+        let put = PutRequest { key: "large".into(), value: vec![0; 100_000].into(), ..PutRequest::default() };
+        cluster.kv_at(2)?.put(put).await?;
+        curl(&[&rest, "-X", "PUT", "-d", r#"{"value":1}"#]).await?;
+
+        let top = cluster.client()?.admin().top(TopRequest::default()).await?;
+        ensure!(top.nodes.len() == 3 && top.nodes.iter().all(|node| node.calls > 0.0), "{:?}", top.nodes);
+        ensure!(first(&top.keys, |usage| usage.calls).key == Some("hot".into()), "{:?}", top.keys);
+        ensure!(first(&top.keys, |usage| usage.bytes).key == Some("large".into()), "{:?}", top.keys);
+        let slowest = first(&top.operations, |usage| usage.execution_seconds);
+        ensure!(slowest.operation == "EVAL" && slowest.script.len() == 40, "{:?}", top.operations);
+        ensure!(
+            first(&top.clients, |usage| usage.bytes).client_name.starts_with("tonic/"),
+            "{:?}",
+            top.clients
+        );
+        ensure!(
+            top.clients.iter().any(|client| client.client_name.starts_with("curl/")),
+            "{:?}",
+            top.clients
+        );
+        Ok(())
+    })
+    .await?;
+    let metrics = curl(&[&format!("http://{}/metrics", cluster.http_address(0)?)]).await?.text();
+    ensure!(!metrics.contains("\"hot\""), "a key is in the metrics");
     cluster.finish()
 }
 
@@ -164,9 +214,9 @@ async fn the_history_survives_a_crash_and_stays_while_another_node_is_missing() 
     };
     until("the writes are in the history", &has_all).await?;
     cluster.kill9(1)?;
-    until("the node is missing", async || {
+    until("the node is missing, and another one has its writes", async || {
         let found = writes().await?;
-        ensure!(found == (0.0, "[\"node-2\"]".to_owned()), "{found:?}");
+        ensure!(found == (WRITES, "[\"node-2\"]".to_owned()), "{found:?}");
         Ok(())
     })
     .await?;

@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use e2e::cluster::security::{Certificates, User, replace};
 use e2e::redis::Reply;
 use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
-use proto::v1::ListSlowOperationsRequest;
+use proto::v1::{ListSlowOperationsRequest, TopRequest, TopRow};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -41,6 +41,7 @@ async fn access_can_be_revoked_and_recovered() -> anyhow::Result<()> {
     scenario.log("a browser can log in, and other pages cannot use its session");
     slow_operations_show_only_readable_keys(&cluster, &certificates).await?;
     scenario.log("slow operations have keys only for users who may read them");
+    top_hides_other_users_and_their_keys(&cluster, &certificates, &ann).await?;
     let session = log_in(&cluster, &certificates, &ann).await?;
     a_dropped_user_has_no_access(&cluster, &ann).await?;
     let status = status_with_session(&cluster, &certificates, &session, &[]).await?;
@@ -96,6 +97,37 @@ async fn slow_operations_show_only_readable_keys(
     let keys: BTreeSet<_> = listed.iter().map(|operation| operation.key.as_deref()).collect();
     ensure!(keys == BTreeSet::from([None, Some(b"public/a".as_slice())]), "the user sees {keys:?}");
     cluster.trilith_as_owner(&["user", "drop", "dan"]).await?.exited_with(0)
+}
+
+async fn top_hides_other_users_and_their_keys(
+    cluster: &Cluster,
+    certificates: &Certificates,
+    other: &User,
+) -> anyhow::Result<()> {
+    let user = cluster.create_user("fay", &["--grant", "default:public/=read"]).await?;
+    let client = cluster.client_with(user.options(&certificates.client_ca()))?;
+    let mut redis = redis::open(cluster.redis_address(0)?, Some(other)).await?;
+    redis.run(&["CLIENT", "SETNAME", "secret-name"]).await?;
+    // On a slow machine, the requests may have left the sample.
+    let top = until("both users are in the sample", async || {
+        redis.run(&["GET", "private/b"]).await?;
+        client.table("default").get("public/b").await?;
+        let top = client.admin().top(TopRequest::default()).await?;
+        let all = cluster.trilith_as_owner(&["top", "--limit=50"]).await?.success()?;
+        let names = ["private/b", "public/b", "secret-name", &other.name, &user.name];
+        ensure!(names.iter().all(|name| all.contains(name)), "the owner sees {all}");
+        Ok(top)
+    })
+    .await?;
+    let users = |rows: &[TopRow]| rows.iter().map(|row| row.user.clone()).collect::<BTreeSet<_>>();
+    let expected = BTreeSet::from([None, Some(user.name.clone())]);
+    ensure!(users(&top.users) == expected && users(&top.clients) == expected, "{top:?}");
+    let text = format!("{top:?}");
+    ensure!(
+        text.contains("public/b") && !text.contains("private/") && !text.contains("secret-name"),
+        "{text}"
+    );
+    cluster.trilith_as_owner(&["user", "drop", &user.name]).await?.exited_with(0)
 }
 
 async fn a_dropped_user_has_no_access(cluster: &Cluster, user: &User) -> anyhow::Result<()> {
