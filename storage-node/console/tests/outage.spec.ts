@@ -70,6 +70,22 @@ test('with a killed node, the charts keep their history, and its page shows its 
   }
 });
 
+test('a killed node is one problem, and the cluster is not called balanced', async ({ page }) => {
+  await open(page, '/');
+  killNode(3);
+  const problems = page.getByRole('list', { name: 'Active problems' }).getByRole('listitem');
+  const all = /node-3 is unreachable.*too few healthy replicas.*does not have all its voters/;
+  await expect(problems).toHaveText([all]);
+  await expect(page.getByRole('status')).toContainText('Degraded: 1 problem');
+  await problems.getByRole('link', { name: 'node-3' }).click();
+  await expect(page.getByRole('heading', { name: 'node-3', level: 1 })).toBeVisible();
+  await expect(problems).toHaveText([all]);
+
+  await open(page, '/rebalancing');
+  await expect(page.getByText('node-3 is unreachable')).toBeVisible();
+  await expect(page.getByText('The cluster is balanced')).toHaveCount(0);
+});
+
 test('each outage of a node has its own start and end, in the events and in the charts', async ({ page }) => {
   await open(page, '/events');
   const rows = eventRows(page, 'node-3 is unreachable');

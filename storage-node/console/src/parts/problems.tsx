@@ -3,17 +3,17 @@
 import { Link } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
+import type { Cause } from '../causes';
 import { sentence, time } from '../format';
 import { nodePath, tablePath } from './view';
 
 type Problem = Schemas['ClusterProblem'];
 
 const MAX_NAMES = 3;
-const SEVERITIES: Schemas['Severity'][] = ['critical', 'warning', 'info'];
 const SYMBOLS = { critical: '✖', warning: '▲', info: 'ℹ', degraded: '▲', healthy: '●', unknown: '○' };
 
 /** The view that shows the cause of a kind of problem. Problems of other kinds are about the nodes in `names`. */
-const CAUSES: Record<string, { name: string; to: string }> = {
+const VIEWS: Record<string, { name: string; to: string }> = {
   no_leader: { name: 'Show partitions', to: '/partitions?sort=-Status' },
   partitions_starting: { name: 'Show partitions', to: '/partitions?sort=-Status' },
   under_replicated: { name: 'Show partitions', to: '/partitions?sort=-Status' },
@@ -41,47 +41,69 @@ export function SeverityLabel({ severity }: { severity: Schemas['Severity'] | Sc
   );
 }
 
-export function ProblemList({ problems }: { problems: Problem[] }) {
-  // A lost node is the usual cause of the other problems, so it is the first of its severity.
-  const rank = ({ kind, severity }: Problem) => 2 * SEVERITIES.indexOf(severity) + (kind === 'node_unreachable' ? 0 : 1);
-  const sorted = problems.toSorted((one, other) => rank(one) - rank(other));
+export function ProblemList({ causes }: { causes: Cause[] }) {
   return (
     <ul class="problems" aria-label="Active problems">
-      {sorted.map((problem) => (
-        <Item key={`${problem.kind} ${problem.severity}`} problem={problem} />
+      {causes.map((cause) => (
+        <Item key={`${cause.kind} ${cause.severity} ${cause.names}`} cause={cause} />
       ))}
     </ul>
   );
 }
 
-function Item({ problem }: { problem: Problem }) {
-  const { kind, severity, sinceSecondsAgo, lastReportedSecondsAgo, names, affected, advice } = problem;
-  const cause = CAUSES[kind];
-  const isPartition = names.some((name) => name.includes('/'));
+function Item({ cause }: { cause: Cause }) {
   return (
-    <li class={severity}>
-      <SeverityLabel severity={severity} />
+    <li class={cause.severity}>
+      <SeverityLabel severity={cause.severity} />
       <div>
-        <strong>{headlineOf(problem)}</strong> <span class="quiet duration">for {time(Math.round(sinceSecondsAgo))}</span>
-        {lastReportedSecondsAgo != null && <span class="quiet"> (last reported {time(lastReportedSecondsAgo)} ago)</span>}
-        <p>
-          {advice.split('`').map((part, position) => (position % 2 ? <code key={position}>{part}</code> : part))}
-        </p>
+        <strong>{headlineOf(cause)}</strong> <Duration problem={cause} />
+        <Advice problem={cause} />
       </div>
-      <div class="links">
-        {linkedNames(problem).map((name) => (
-          <Link key={name} href={pathOf(name, isPartition, cause !== undefined)}>
-            {name}
-          </Link>
-        ))}
-        {affected > MAX_NAMES && <span class="quiet">and {affected - MAX_NAMES} more</span>}
-        {cause && (
-          <Link class="button" href={cause.to}>
-            {cause.name}
-          </Link>
-        )}
-      </div>
+      <Links problem={cause} />
+      {cause.consequences.map((problem) => (
+        <div key={`${problem.kind} ${problem.severity}`} class="consequence">
+          <div>
+            <span class="quiet">As a result:</span> {headlineOf(problem)} <Duration problem={problem} />
+            {/* The advice for the others is to bring back the node. */}
+            {problem.severity === 'critical' && <Advice problem={problem} />}
+          </div>
+          <Links problem={problem} />
+        </div>
+      ))}
     </li>
+  );
+}
+
+function Duration({ problem: { sinceSecondsAgo, lastReportedSecondsAgo } }: { problem: Problem }) {
+  return (
+    <>
+      <span class="quiet duration">for {time(Math.round(sinceSecondsAgo))}</span>
+      {lastReportedSecondsAgo != null && <span class="quiet"> (last reported {time(lastReportedSecondsAgo)} ago)</span>}
+    </>
+  );
+}
+
+function Advice({ problem: { advice } }: { problem: Problem }) {
+  return <p>{advice.split('`').map((part, position) => (position % 2 ? <code key={position}>{part}</code> : part))}</p>;
+}
+
+function Links({ problem }: { problem: Problem }) {
+  const { kind, affected } = problem;
+  const view = VIEWS[kind];
+  return (
+    <div class="links">
+      {linkedNames(problem).map((name) => (
+        <Link key={name} href={pathOf(name, problem)}>
+          {name}
+        </Link>
+      ))}
+      {affected > MAX_NAMES && <span class="quiet">and {affected - MAX_NAMES} more</span>}
+      {view && (
+        <Link class="button" href={view.to}>
+          {view.name}
+        </Link>
+      )}
+    </div>
   );
 }
 
@@ -97,7 +119,7 @@ function headlineOf(problem: Problem): string {
 }
 
 /** The view of an affected partition, table or node. */
-function pathOf(name: string, isPartition: boolean, isTable: boolean): string {
-  if (isPartition) return `/partitions?filter=${encodeURIComponent(name)}`;
-  return isTable ? tablePath(name) : nodePath(name);
+function pathOf(name: string, { kind, names }: Problem): string {
+  if (names.some((each) => each.includes('/'))) return `/partitions?filter=${encodeURIComponent(name)}`;
+  return kind in VIEWS ? tablePath(name) : nodePath(name);
 }

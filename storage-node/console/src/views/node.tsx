@@ -5,7 +5,8 @@ import { Link } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
 import { api, unwrap } from '../api/client';
-import { bytes, count, sentence, time } from '../format';
+import { groupByCause } from '../causes';
+import { bytes, count, time } from '../format';
 import { get, useGet, useLive } from '../live';
 import { Chart, type Curve } from '../parts/chart';
 import { Allowed, useStatus } from '../parts/cluster';
@@ -13,6 +14,7 @@ import { ConfirmButton, Dialog } from '../parts/confirm';
 import { type Event, Timeline, useRecentEvents } from '../parts/events';
 import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, periodOf, useRange } from '../parts/metrics';
 import { ifReported, NodeStatus } from '../parts/node-table';
+import { ProblemList } from '../parts/problems';
 import { SlowOperations } from '../parts/slow-operations';
 import { DiskUsage, Facts, Loaded, Title } from '../parts/view';
 
@@ -28,7 +30,7 @@ export function NodeView({ name }: { name: string }) {
       {({ nodes, problems }) => {
         const node = nodes.find((node) => node.name === name || node.id === name);
         if (!node) return <Missing name={name} />;
-        const own = problems.filter((problem) => problem.names.includes(name));
+        const own = groupByCause(problems).filter(({ names }) => names.includes(node.name));
         return (
           <>
             <Title text={node.name}>
@@ -37,11 +39,11 @@ export function NodeView({ name }: { name: string }) {
                 <Actions node={node} changed={status.refresh} />
               </Allowed>
             </Title>
-            {own.map(({ kind, severity, message, advice }) => (
-              <p key={kind} class={`notice ${severity}`}>
-                <strong>{sentence(message, [name])}.</strong> {advice}
-              </p>
-            ))}
+            {own[0] && (
+              <div class={`notice ${own[0].severity}`}>
+                <ProblemList causes={own} />
+              </div>
+            )}
             <Details node={node} />
             {node.alive ? (
               <>

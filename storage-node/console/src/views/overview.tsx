@@ -3,6 +3,7 @@
 import { Link } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
+import { type Cause, groupByCause } from '../causes';
 import { count, rate, time } from '../format';
 import { get, useLive } from '../live';
 import type { Values } from '../parts/chart';
@@ -59,20 +60,21 @@ export function Overview() {
 function Health({ status }: { status: Schemas['Status'] }) {
   const { problems, summary, local, thisNode } = status;
   const health = useHealth();
-  const details = health === status.health ? detailsOf(status) : `the last report was "${summary}"`;
+  const causes = groupByCause(problems);
+  const details = health === status.health ? detailsOf(status, causes) : `the last report was "${summary}"`;
   return (
     <section class={`health ${health}`} aria-label="Health">
       <p role="status">
         <SeverityLabel severity={health} />: {details}
       </p>
       {local && <p>{thisNode?.name ?? 'This node'} cannot reach the metadata leader, and shows its local view.</p>}
-      {problems.length > 0 && <ProblemList problems={problems} />}
+      {causes.length > 0 && <ProblemList causes={causes} />}
     </section>
   );
 }
 
 /** The summary, unless the list of problems says the same. The local summary also names their cause. */
-function detailsOf({ health, summary, problems: [worst, ...others], local }: Schemas['Status']): string {
+function detailsOf({ health, summary, local }: Schemas['Status'], [worst, ...others]: Cause[]): string {
   const isExplained = worst && !local && (health === 'degraded' || worst.severity === 'critical');
   // The label already names the health.
   return isExplained ? count(1 + others.length, 'problem') : summary.replace(/^Healthy: /, '');

@@ -24,6 +24,7 @@ export function Rebalancing() {
   const status = useStatus().value;
   const nodes = status?.nodes ?? [];
   const draining = nodes.filter(({ state }) => state === 'draining');
+  const unreachable = nodes.filter(({ alive }) => !alive);
   const apply = async (mapRevision: number) => {
     await unwrap(api.POST('/api/v1/cluster/rebalance', { params: { query: { mapRevision } } }));
     await Promise.all([plan.refresh(), moves.refresh()]);
@@ -31,6 +32,11 @@ export function Rebalancing() {
   return (
     <>
       <Title text="Rebalancing" />
+      {unreachable.map(({ id, name }) => (
+        <p key={id} class="notice warning">
+          <Link href={nodePath(name)}>{name}</Link> is unreachable.
+        </p>
+      ))}
       {draining.map(({ id, name, replicas }) => (
         <p key={id} class="notice">
           <Link href={nodePath(name)}>{name}</Link> is being drained: {count(replicas, 'replica')} left.
@@ -38,7 +44,9 @@ export function Rebalancing() {
       ))}
       <Loaded live={plan}>
         {({ balanced, moves: lines, changes, mapRevision }) =>
-          balanced ? (
+          balanced && unreachable.length > 0 ? (
+            <p>No moves are planned.</p>
+          ) : balanced ? (
             <>
               <p class="notice healthy">The cluster is balanced.</p>
               {status?.idleNodes && <p class="notice">{status.idleNodes}.</p>}
