@@ -70,6 +70,33 @@ test('with a killed node, the charts keep their history, and its page shows its 
   }
 });
 
+test('the heat map has a time axis and a scale, and marks the steps that lack a node', async ({ page }) => {
+  const table = await createTable(page, 3);
+  const stopLoad = startLoad([table], 10);
+  const map = page.getByRole('figure', { name: 'Heat map' });
+  // The view fetches the heat map only once a minute.
+  const reloadUntilVisible = (locator: Locator) =>
+    expect(async () => {
+      await open(page, `/tables/${table}/partitions`);
+      await expect(locator).toBeVisible({ timeout: 5_000 });
+    }).toPass();
+  try {
+    await reloadUntilVisible(map);
+    await expect(map.locator('time').first()).toHaveText(/^\d\d:\d\d$/);
+    await expect(map.getByRole('listitem').filter({ hasText: /[1-9][\d.]*\/s$/ }).first()).toBeVisible();
+    // The cluster is younger than the time range, but the first column has data.
+    await map.locator('canvas').hover({ position: { x: 131, y: 5 } });
+    await expect(map.locator('figcaption')).toHaveText(/\d\/s$/);
+
+    killNode(3);
+    await expect(badge(page)).toContainText('Degraded');
+    await reloadUntilVisible(map.getByRole('img', { name: /^Incomplete/ }).last());
+    await expect(map.getByRole('listitem').filter({ hasText: 'Incomplete' })).toBeVisible();
+  } finally {
+    stopLoad();
+  }
+});
+
 test('a killed node is one problem, and the cluster is not called balanced', async ({ page }) => {
   await open(page, '/');
   killNode(3);

@@ -82,7 +82,7 @@ export function Chart({ title, period, curves, format }: { title: string; period
         {title} {cursor !== null && <time dateTime={new Date(end).toISOString()}>{clock(end)}</time>}
       </figcaption>
       <div class="plot" style={{ height: `${HEIGHT}px` }}>
-        <Marks period={period} />
+        <Marks period={period} inset={`${MARGIN.top}px ${MARGIN.right}px ${MARGIN.bottom}px ${MARGIN.left}px`} />
         <div ref={container} aria-hidden="true" />
         {selected.length > 0 && <p class="tooltip">{selected.map(({ text }) => text).join('\n')}</p>}
       </div>
@@ -109,11 +109,11 @@ export function visibleMarks(period: Period): Mark[] {
 }
 
 /** The marks are elements, so that the style sheet draws them and screen readers find them. */
-function Marks({ period }: { period: Period }) {
+export function Marks({ period, inset }: { period: Period; inset: string }) {
   const [first, last] = rangeOf(period);
   const percent = (ms: number) => Math.min(100, Math.max(0, (100 * (ms - first)) / (last - first)));
   return (
-    <div class="marks" style={{ inset: `${MARGIN.top}px ${MARGIN.right}px ${MARGIN.bottom}px ${MARGIN.left}px` }}>
+    <div class="marks" style={{ inset }}>
       {visibleMarks(period).map(({ kind, from, to, text }) => (
         <span role="img" aria-label={text} class={kind} style={{ left: `${percent(from)}%`, right: `${100 - percent(to)}%` }} />
       ))}
@@ -164,6 +164,20 @@ function optionsOf(element: HTMLElement, curves: Curve[], format: Format): uPlot
 function isolatedSteps({ data }: uPlot, curve: number): number[] {
   const values = Array.from(data[curve] ?? []);
   return values.flatMap((value, step) => (value != null && values[step - 1] == null && values[step + 1] == null ? [step] : []));
+}
+
+/** The labels of a time axis that uPlot does not draw. Their positions are between 0 and 1. */
+export function timeTicks(period: Period, maxIntervals: number): { position: number; label: string }[] {
+  const [first, last] = rangeOf(period);
+  const seconds = (last - first) / 1_000;
+  const distance = (seconds > DAY_SECONDS ? DAY_TICKS : TIME_TICKS).find((tick) => tick >= Math.max(60, seconds / maxIntervals)) ?? seconds;
+  // Ticks are at round local times.
+  const offset = new Date(first).getTimezoneOffset() * 60_000;
+  const ticks = [];
+  for (let ms = offset + Math.ceil((first - offset) / (distance * 1_000)) * distance * 1_000; ms <= last; ms += distance * 1_000) {
+    ticks.push({ position: (ms - first) / (last - first), label: timeLabel(new Date(ms), distance) });
+  }
+  return ticks;
 }
 
 /** A label is as precise as the distance between ticks, so that no two are the same. */

@@ -74,7 +74,7 @@ export function MissingNodes({ names }: { names: string[] }) {
 }
 
 /** The steps from the first metrics on, because a new cluster would have nearly empty charts, and their events. */
-export function periodOf({ times }: Axis, series: Operations[], events: Event[]): Period {
+export function periodOf({ times }: Axis, series: { readsPerSecond: Values }[], events: Event[]): Period {
   const first = times.findIndex((_, step) => series.some(({ readsPerSecond }) => readsPerSecond[step] != null));
   // Changes of tables and users are too frequent for marks.
   const marks = events.filter(({ kind }) => kind !== 'table' && kind !== 'user').map(markOf);
@@ -89,7 +89,7 @@ function markOf(event: Event): Mark {
 }
 
 /** A mark for each run of incomplete steps. */
-function incompleteMarks({ times, incomplete, stepSeconds }: Axis): Mark[] {
+export function incompleteMarks({ times, incomplete, stepSeconds }: Axis): Mark[] {
   const marks: Mark[] = [];
   times.forEach((end, step) => {
     if (!incomplete[step]) return;

@@ -103,6 +103,6 @@ function useClusterChanges(changed: () => void) {
 
 /** Adds the current load. */
 function withLoad(partitions: Schemas['Partition'][], hot: Schemas['HotPartitions'] | undefined): Row[] {
-  const loads = new Map(hot?.partitions.map((partition) => [partition.id, loadOf(partition, hot.axis.times.length - 1) ?? undefined]));
+  const loads = new Map(hot?.partitions.map((partition) => [partition.id, loadOf(partition, hot.axis, hot.axis.times.length - 1) ?? undefined]));
   return partitions.map((partition) => ({ partition, load: loads.get(partition.id) }));
 }
