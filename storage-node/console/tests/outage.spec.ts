@@ -70,6 +70,23 @@ test('with a killed node, the charts keep their history, and its page shows its 
   }
 });
 
+test('the page of a killed node shows its last charts', async ({ page }) => {
+  // Another node needs some time to copy the metrics.
+  const steps = async () => {
+    const response = await page.request.get(`${urlOf(1)}/api/v1/cluster/nodes/node-3/metrics`, { params: { after: Date.now() - 120_000 } });
+    return (await response.json()).memoryBytes.filter(Boolean).length;
+  };
+  await expect.poll(steps).toBeGreaterThanOrEqual(8);
+  killNode(3);
+  await expect.poll(async () => (await statusOf(page)).nodes.find(({ name }) => name === 'node-3')?.alive).toBe(false);
+  await open(page, '/nodes/node-3');
+  await expect(page.getByText('The charts end when the node was lost')).toBeVisible();
+  for (const name of ['Throughput', 'Disk sync', 'Processor']) await expect(chart(page, name)).toBeVisible();
+  await expect(chart(page, 'Memory').getByRole('listitem')).toHaveText(/used –/);
+  await expect(page.getByRole('heading', { name: 'Slow operations' })).toHaveCount(0);
+  await expect(page.getByRole('alert')).toHaveCount(0);
+});
+
 test('the heat map has a time axis and a scale, and marks the steps that lack a node', async ({ page }) => {
   const table = await createTable(page, 3);
   const stopLoad = startLoad([table], 10);

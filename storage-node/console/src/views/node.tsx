@@ -45,14 +45,12 @@ export function NodeView({ name }: { name: string }) {
               </div>
             )}
             <Details node={node} />
-            {node.alive ? (
+            <Metrics node={node} events={events} />
+            {node.alive && (
               <>
-                <Metrics node={node} events={events} />
                 <h2>Slow operations</h2>
                 <SlowOperations node={node.name} />
               </>
-            ) : (
-              <p class="quiet">A node stores its own metrics and slow operations. They return when it responds again.</p>
             )}
             <h2>What changed</h2>
             <Timeline events={events.filter(({ subject }) => subject === node.name).slice(0, RECENT_EVENTS)} />
@@ -97,17 +95,25 @@ function Metrics({ node, events }: { node: Node; events: Event[] }) {
   const { range, period } = useRange();
   const params = () => ({ path: { node: node.id }, query: period() });
   const live = useLive(() => get('/api/v1/cluster/nodes/{node}/metrics', params()), `metrics of ${node.id} ${range}`, METRICS_INTERVAL_MS);
+  const charts = (metrics: Schemas['NodeMetrics']) => (
+    <>
+      <OperationCharts axis={metrics.axis} operations={metrics.operations} events={events} />
+      <Resources metrics={metrics} events={events} />
+    </>
+  );
   return (
     <>
       <ChartOptions />
-      <Loaded live={live}>
-        {(metrics) => (
-          <>
-            <OperationCharts axis={metrics.axis} operations={metrics.operations} events={events} />
-            <Resources metrics={metrics} events={events} />
-          </>
-        )}
-      </Loaded>
+      {node.alive ? (
+        <Loaded live={live}>{charts}</Loaded>
+      ) : live.value?.operations.readsPerSecond.some((value) => value !== null) ? (
+        <>
+          <p class="quiet">The charts end when the node was lost. Its slow operations return when it responds again.</p>
+          {charts(live.value)}
+        </>
+      ) : (
+        <p class="quiet">{live.value || live.problem ? 'No copy of its metrics is available. They return when the node responds again.' : 'Loading…'}</p>
+      )}
     </>
   );
 }
