@@ -12,6 +12,11 @@ function short(number: number): string {
   return number < 9.95 && number > 0 ? number.toFixed(1).replace(/\.0$/, '') : whole.format(Math.round(number));
 }
 
+/** A small amount, such as cores or a mean number of requests. */
+export function decimal(number: number): string {
+  return number < 1 ? String(Number(number.toFixed(2))) : short(number);
+}
+
 export function bytes(number: number): string {
   const step = number < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log2(number) / 10));
   return `${short(number / 2 ** (10 * step))} ${units[step]}`;

@@ -2,8 +2,8 @@
 
 import { expect, type Page, test } from '@playwright/test';
 
-import { pidOf, repairNodes, setDiskHangs, urlOf } from './cluster';
-import { awaitHealthy, createTable, limit, open, put } from './page';
+import { killNode, pidOf, repairNodes, setDiskHangs, urlOf } from './cluster';
+import { awaitHealthy, createTable, limit, open, put, startLoad } from './page';
 
 /** The first screen must name a problem within this time. */
 const named = { timeout: limit(10_000) };
@@ -55,6 +55,23 @@ test('a killed node is named, leads to its page, and is an event later', async (
   await awaitHealthy(page);
   await open(page, '/');
   await expect(page.locator('.timeline li').filter({ hasText: 'node-2 is unreachable' }).first()).toBeVisible();
+});
+
+test('the list of nodes shows their load, and a node shows its used and free cores', async ({ page }) => {
+  const stopLoad = startLoad([await createTable(page)], 20);
+  const cells = (node: string) => page.getByRole('region', { name: 'Nodes' }).getByRole('row', { name: node }).getByRole('cell');
+  try {
+    await open(page, '/nodes');
+    await expect(cells('node-1').nth(1)).toHaveText(/^[1-9][\d,.]*\/s$/);
+    await expect(cells('node-3').nth(2)).toHaveText(/^[\d.]+ used, ([\d.]+|none) free$/);
+    killNode(3);
+    await expect(cells('node-3').first()).toContainText('Unreachable');
+    for (const column of [1, 2]) await expect(cells('node-3').nth(column)).toHaveText('–');
+  } finally {
+    stopLoad();
+  }
+  await open(page, '/nodes/node-1');
+  await expect(page.getByRole('figure', { name: 'Processor' }).getByRole('listitem')).toHaveText([/used cores \d/, /free cores \d/]);
 });
 
 test('a disk that hangs is named', async ({ page }) => {

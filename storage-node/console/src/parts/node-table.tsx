@@ -3,11 +3,18 @@
 import { Link } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
-import { bytes, count, time } from '../format';
+import { bytes, count, decimal, rate, time } from '../format';
+import { useGet } from '../live';
 import { type Column, DataTable } from './data-table';
+import { METRICS_INTERVAL_MS } from './metrics';
 import { DiskUsage, nodePath } from './view';
 
 type Node = Schemas['Node'];
+type Load = Schemas['TopNode'];
+type Row = Node & { load: Load | undefined };
+
+/** With less, a node has no processor time to spare. */
+const MIN_FREE_CORES = 0.1;
 
 /** Unreachable nodes come first, then those that do not serve. */
 const urgency = ({ alive, state }: Node) => (alive ? (state === 'serving' ? 'c' : 'b') : 'a');
@@ -25,9 +32,20 @@ export function NodeStatus({ node }: { node: Node }) {
   );
 }
 
-const COLUMNS: Column<Node>[] = [
+export function ProcessorUsage({ load: { processorUsedCores, processorFreeCores } }: { load: Load }) {
+  return (
+    <>
+      {decimal(processorUsedCores)} used,{' '}
+      {processorFreeCores < MIN_FREE_CORES ? <span class="severity warning">none free</span> : `${decimal(processorFreeCores)} free`}
+    </>
+  );
+}
+
+const COLUMNS: Column<Row>[] = [
   { name: 'Node', value: ({ name }) => name, cell: ({ name }) => <Link href={nodePath(name)}>{name}</Link> },
   { name: 'Status', value: (node) => `${urgency(node)} ${node.alive ? node.state : 'unreachable'}`, cell: (node) => <NodeStatus node={node} /> },
+  { name: 'Requests', kind: 'number', value: ({ load }) => load?.callsPerSecond, cell: ({ load }) => (load ? rate(load.callsPerSecond) : '–') },
+  { name: 'Processor (cores)', kind: 'number', value: ({ load }) => load?.processorUsedCores, cell: ({ load }) => (load ? <ProcessorUsage load={load} /> : '–') },
   { name: 'Leaders', kind: 'number', value: ({ leaders }) => leaders, cell: (node) => ifReported(node, String(node.leaders)) },
   { name: 'Replicas', kind: 'number', value: ({ replicas }) => replicas, cell: (node) => node.replicas },
   { name: 'Lag (entries)', kind: 'number', value: (node) => node.entriesBehind, cell: (node) => ifReported(node, node.entriesBehind.toLocaleString('en')) },
@@ -39,5 +57,9 @@ const COLUMNS: Column<Node>[] = [
 ];
 
 export function NodeTable({ nodes }: { nodes: Node[] }) {
-  return <DataTable label="Nodes" rows={nodes} columns={COLUMNS} id={({ id }) => id} order="Status" />;
+  const top = useGet('/api/v1/cluster/top', { query: { limit: 1 } }, METRICS_INTERVAL_MS);
+  // After a failed request, the last load would seem current.
+  const loads = new Map(top.problem ? [] : top.value?.nodes.map((load) => [load.name, load]));
+  const rows = nodes.map((node) => ({ ...node, load: node.alive ? loads.get(node.name) : undefined }));
+  return <DataTable label="Nodes" rows={rows} columns={COLUMNS} id={({ id }) => id} order="Status" />;
 }

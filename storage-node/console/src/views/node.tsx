@@ -6,7 +6,7 @@ import { Link } from 'wouter-preact';
 import type { Schemas } from '../api/client';
 import { api, unwrap } from '../api/client';
 import { groupByCause } from '../causes';
-import { bytes, count, time } from '../format';
+import { bytes, count, decimal, time } from '../format';
 import { get, useGet, useLive } from '../live';
 import { Chart, type Curve } from '../parts/chart';
 import { Allowed, useStatus } from '../parts/cluster';
@@ -120,14 +120,13 @@ function Metrics({ node, events }: { node: Node; events: Event[] }) {
 
 function Resources({ metrics, events }: { metrics: Schemas['NodeMetrics']; events: Event[] }) {
   const period = periodOf(metrics.axis, [metrics.operations], events);
-  const { processorPercent, memoryBytes, diskUsedBytes, syncP50Seconds, syncP99Seconds, entriesBehind } = metrics;
-  const percent = (value: number) => `${Math.round(value)} %`;
+  const { processorUsedCores, processorFreeCores, memoryBytes, diskUsedBytes, syncP50Seconds, syncP99Seconds, entriesBehind } = metrics;
   const whole = (value: number) => Math.round(value).toLocaleString('en');
   const chart = (title: string, curves: Curve[], format: (value: number) => string) => <Chart {...{ title, period, curves, format }} />;
   return (
     <div class="charts">
       {chart('Disk sync', [{ name: 'p99', values: syncP99Seconds, colour: 'writes' }, { name: 'p50', values: syncP50Seconds, colour: 'reads' }], time)}
-      {chart('Processor', [{ name: 'used', values: processorPercent, colour: 'reads' }], percent)}
+      {chart('Processor', [{ name: 'used cores', values: processorUsedCores, colour: 'reads' }, { name: 'free cores', values: processorFreeCores, colour: 'node-1' }], decimal)}
       {chart('Memory', [{ name: 'used', values: memoryBytes, colour: 'reads' }], bytes)}
       {chart('Data on disk', [{ name: 'used', values: diskUsedBytes, colour: 'reads' }], bytes)}
       {chart('Entries to apply', [{ name: 'behind', values: entriesBehind, colour: 'writes' }], whole)}
