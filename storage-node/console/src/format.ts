@@ -31,6 +31,10 @@ export function time(seconds: number): string {
   return `${Math.round(seconds / 86_400)} days`;
 }
 
+export function percent(share: number): string {
+  return `${Math.round(100 * share)} %`;
+}
+
 export function rate(perSecond: number): string {
   return `${short(perSecond)}/s`;
 }

@@ -19,11 +19,13 @@ import { Settings } from './views/settings';
 import { Slow } from './views/slow';
 import { Table } from './views/table';
 import { Tables } from './views/tables';
+import { Top } from './views/top';
 import './style.css';
 
 /** The views in the menu. On a phone, only those that are `frequent` have a place. */
 const MENU = [
   { to: '/', name: 'Overview', frequent: true },
+  { to: '/top', name: 'Top', frequent: true },
   { to: '/events', name: 'Events', frequent: true },
   { to: '/slow', name: 'Slow operations' },
   { to: '/partitions', name: 'Partitions' },
@@ -85,6 +87,7 @@ function Shell({ user }: { user: preact.ComponentChildren }) {
       <main id="view" tabIndex={-1}>
         <Switch>
           <Route path="/" component={Overview} />
+          <Route path="/top" component={Top} />
           <Route path="/events" component={Events} />
           <Route path="/slow" component={Slow} />
           <Route path="/partitions" component={Partitions} />

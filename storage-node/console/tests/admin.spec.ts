@@ -204,7 +204,7 @@ test('all views are accessible and fit the screen', async ({ page }) => {
   if (test.info().project.name === 'narrow') await page.emulateMedia({ colorScheme: 'dark' });
   const table = await createTable(page);
   await put(page, table, 'a', { b: 1 });
-  const views = ['/', '/events', '/slow', '/partitions', '/nodes', '/nodes/node-1', '/tables', '/rebalancing', '/backups', '/settings'];
+  const views = ['/', '/top', '/events', '/slow', '/partitions', '/nodes', '/nodes/node-1', '/tables', '/rebalancing', '/backups', '/settings'];
   const tabs = ['', '/data', '/data?key=a', '/partitions', '/indexes', '/settings', '/load-test'];
   for (const view of [...views, ...tabs.map((tab) => `/tables/${table}${tab}`)]) {
     await open(page, view);

@@ -11,7 +11,7 @@ import { startCluster, trilith, urlOf } from './cluster';
 
 const offset = 8_200;
 const NODES = [1, 2, 3];
-const VIEWS = ['/', '/partitions', '/tables/table-1'];
+const VIEWS = ['/', '/top', '/partitions', '/tables/table-1'];
 /** Each request of a view is repeated within this time, except that for the heat map. */
 const MEASURED_MS = 30_000;
 const TICK_MS = 10;

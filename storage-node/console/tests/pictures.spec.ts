@@ -16,6 +16,7 @@ const REQUESTS_PER_SECOND = 120;
 const HISTORY_MS = 120_000;
 const INCIDENT_VIEWS = {
   overview: '/',
+  top: '/top',
   events: '/events',
   slow: '/slow',
   partitions: '/partitions',

@@ -5,7 +5,7 @@ import { Link } from 'wouter-preact';
 import type { Schemas } from '../api/client';
 import type { Cause } from '../causes';
 import { sentence, time } from '../format';
-import { nodePath, tablePath } from './view';
+import { nodePath, tablePath, topPath } from './view';
 
 type Problem = Schemas['ClusterProblem'];
 
@@ -31,6 +31,8 @@ const VIEWS: Record<string, { name: string; to: string }> = {
   old_backup_damaged: { name: 'Backups', to: '/backups' },
   continuous_backup_late: { name: 'Backups', to: '/backups' },
 };
+/** The kinds of problems that the load of clients may cause. */
+const LOAD_PROBLEMS = ['slow_operations', 'write_queue_full', 'hot_key'];
 
 /** The severity of a problem, or the health of the cluster. */
 export function SeverityLabel({ severity }: { severity: Schemas['Severity'] | Schemas['Health'] }) {
@@ -88,7 +90,7 @@ function Advice({ problem: { advice } }: { problem: Problem }) {
 }
 
 function Links({ problem }: { problem: Problem }) {
-  const { kind, affected } = problem;
+  const { kind, affected, names } = problem;
   const view = VIEWS[kind];
   return (
     <div class="links">
@@ -98,6 +100,12 @@ function Links({ problem }: { problem: Problem }) {
         </Link>
       ))}
       {affected > MAX_NAMES && <span class="quiet">and {affected - MAX_NAMES} more</span>}
+      {LOAD_PROBLEMS.includes(kind) && (
+        // Another table may be what makes a table slow.
+        <Link class="button" href={topPath(kind === 'hot_key' && affected === 1 ? names[0] : undefined)}>
+          Show load
+        </Link>
+      )}
       {view && (
         <Link class="button" href={view.to}>
           {view.name}
@@ -121,5 +129,6 @@ function headlineOf(problem: Problem): string {
 /** The view of an affected partition, table or node. */
 function pathOf(name: string, { kind, names }: Problem): string {
   if (names.some((each) => each.includes('/'))) return `/partitions?filter=${encodeURIComponent(name)}`;
+  if (kind === 'hot_key') return topPath(name);
   return kind in VIEWS ? tablePath(name) : nodePath(name);
 }

@@ -11,6 +11,7 @@ import { useStatus } from './cluster';
 
 export const tablePath = (table: string) => `/tables/${encodeURIComponent(table)}`;
 export const nodePath = (node: string) => `/nodes/${encodeURIComponent(node)}`;
+export const topPath = (table?: string) => (table ? `/top?table=${encodeURIComponent(table)}` : '/top');
 
 export function Title({ text, children }: { text: string; children?: ComponentChildren }) {
   useEffect(() => {
@@ -35,6 +36,15 @@ export function Tabs({ label, tabs }: { label: string; tabs: { name: string; to:
         </Link>
       ))}
     </nav>
+  );
+}
+
+/** The way from charts to the causes of what they show. */
+export function TopLink({ table }: { table?: string }) {
+  return (
+    <p>
+      <Link href={topPath(table)}>Top: who causes the load, and where requests wait</Link>
+    </p>
   );
 }
 

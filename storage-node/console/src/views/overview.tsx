@@ -14,7 +14,7 @@ import { ChartOptions, MAX_NODE_CURVES, METRICS_INTERVAL_MS, NodeCharts, Operati
 import { NodeTable } from '../parts/node-table';
 import { ProblemList, SeverityLabel } from '../parts/problems';
 import { Summary } from '../parts/summary';
-import { Loaded, tablePath, Title } from '../parts/view';
+import { Loaded, tablePath, Title, TopLink } from '../parts/view';
 
 const MINUTE_MS = 60_000;
 const RECENT_EVENTS = 8;
@@ -89,6 +89,7 @@ function Load({ events }: { events: Event[] }) {
     <>
       <Loaded live={total}>{({ axis, series }) => series[0] && <OperationCharts axis={axis} operations={series[0].operations} events={events} />}</Loaded>
       <Loaded live={byNode}>{(metrics) => <NodeCharts metrics={metrics} events={events} />}</Loaded>
+      <TopLink />
     </>
   );
 }

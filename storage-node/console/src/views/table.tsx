@@ -14,7 +14,7 @@ import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, useRange } from '..
 import { PartitionList } from '../parts/partitions';
 import { SlowOperations } from '../parts/slow-operations';
 import { CHANGEABLE_FIELDS, changesOf, TableFields, TransactionsField, valuesOf } from '../parts/table-fields';
-import { ErrorMessage, Facts, Loaded, tablePath, Tabs, Title } from '../parts/view';
+import { ErrorMessage, Facts, Loaded, tablePath, Tabs, Title, TopLink } from '../parts/view';
 import { Data } from './data';
 import { LoadTest } from './load-test';
 import { keyCount, partitions, tableSize } from './tables';
@@ -61,6 +61,7 @@ function TableOverview({ table }: { table: string }) {
             <Details stats={stats} />
             <ChartOptions />
             <Loaded live={metrics}>{(value) => <OperationCharts {...value} events={events} />}</Loaded>
+            <TopLink table={table} />
             <h2>Slow operations</h2>
             <SlowOperations table={table} />
           </>

@@ -1,0 +1,22 @@
+// The names and the means of the rows of Top.
+
+import type { Schemas } from '../api/client';
+import { formatKey, keyOf } from '../api/items';
+import { shorten } from '../format';
+
+type Row = Schemas['TopRow'];
+type Usage = Schemas['TopUsage'];
+
+/** The mean of a measure for one request. */
+export const meanOf = (usage: Usage, measure: keyof Usage) => (usage.callsPerSecond > 0 ? usage[measure] / usage.callsPerSecond : 0);
+
+/** The mean number of requests that wait on a node, for one cause or for all. */
+export const waitingOn = ({ waits }: Schemas['TopNode'], cause?: string) =>
+  waits.reduce((sum, wait) => sum + (wait.cause === (cause ?? wait.cause) ? wait.requests : 0), 0);
+
+/** The key; null if the user may not read it. */
+export const keyNameOf = (row: Row) => (row.key == null && row.key64 == null ? null : shorten(formatKey(keyOf(row)), 40));
+
+export const userNameOf = ({ user }: Row) => (user == null ? '(other users)' : user || '(anonymous)');
+
+export const clientNameOf = ({ clientName, clientAddress }: Row) => shorten([clientName, clientAddress].filter(Boolean).join(' '), 40) || '(unknown)';

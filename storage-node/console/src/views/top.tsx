@@ -1,0 +1,175 @@
+// Who causes the load, and where requests wait.
+
+import type { ComponentChildren } from 'preact';
+import { Link, useSearchParams } from 'wouter-preact';
+
+import type { Schemas } from '../api/client';
+import { keyOf } from '../api/items';
+import { bytes, decimal, percent, rate, time } from '../format';
+import { useGet } from '../live';
+import { type Column, DataTable } from '../parts/data-table';
+import { MissingNodes } from '../parts/metrics';
+import { Facts, Loaded, tablePath, Title, topPath } from '../parts/view';
+import { Waits } from '../parts/waits';
+import { findingsOf } from '../top/findings';
+import { clientNameOf, keyNameOf, meanOf, userNameOf } from '../top/rows';
+
+type Row = Schemas['TopRow'];
+type Usage = Schemas['TopUsage'];
+
+const TOP_INTERVAL_MS = 2_000;
+const MAX_ROWS = 10;
+
+interface Order {
+  id: string;
+  /** The name in the selector, and that of the measure. */
+  label: string;
+  name: string;
+  measure: keyof Usage;
+  format: (value: number) => string;
+}
+
+const ORDERS: [Order, ...Order[]] = [
+  { id: 'calls', label: 'By requests', name: 'Requests', measure: 'callsPerSecond', format: rate },
+  { id: 'bytes', label: 'By bytes', name: 'Bytes', measure: 'bytesPerSecond', format: (value) => `${bytes(value)}/s` },
+  { id: 'time', label: 'By time in flight', name: 'In flight', measure: 'secondsPerSecond', format: decimal },
+  { id: 'execution', label: 'By execution time', name: 'Execution', measure: 'executionSecondsPerSecond', format: (value) => `${time(value)}/s` },
+];
+
+interface List {
+  field: 'keys' | 'tables' | 'operations' | 'users' | 'clients';
+  title: string;
+  column: string;
+  cell: (row: Row) => ComponentChildren;
+  empty?: string;
+}
+
+const LISTS: List[] = [
+  { field: 'keys', title: 'Keys', column: 'Key', cell: (row) => <Key row={row} />, empty: 'No key stands out' },
+  { field: 'tables', title: 'Tables', column: 'Table', cell: ({ table }) => (table ? <Link href={topPath(table)}>{table}</Link> : '–') },
+  {
+    field: 'operations',
+    title: 'Operations',
+    column: 'Operation',
+    cell: ({ operation, script, protocol }) => (
+      <>
+        {operation} {script && <code title={script}>{script.slice(0, 8)}</code>} <small>{protocol}</small>
+      </>
+    ),
+  },
+  { field: 'users', title: 'Users', column: 'User', cell: userNameOf },
+  {
+    field: 'clients',
+    title: 'Clients',
+    column: 'Client',
+    cell: (row) => (
+      <>
+        {clientNameOf(row)} <small>{[userNameOf(row), row.protocol].filter(Boolean).join(', ')}</small>
+      </>
+    ),
+  },
+];
+
+export function Top() {
+  const [params, setParams] = useSearchParams();
+  const table = params.get('table');
+  const order = ORDERS.find(({ id }) => id === params.get('order')) ?? ORDERS[0];
+  const setOrder = (id: string) => setParams((before) => ({ ...Object.fromEntries(before), order: id }), { replace: true });
+  const live = useGet('/api/v1/cluster/top', { query: { ...(table && { table }), limit: MAX_ROWS } }, TOP_INTERVAL_MS);
+  return (
+    <>
+      <Title text="Top" />
+      {table && (
+        <p class="notice">
+          Only the load on <Link href={tablePath(table)}>{table}</Link>. The figures of the nodes are for all tables. <Link href="/top">Show all tables</Link>
+        </p>
+      )}
+      <Loaded live={live}>
+        {(top) => {
+          const findings = findingsOf(top);
+          return (
+            <>
+              <MissingNodes names={top.missingNodes} />
+              <section aria-label="Findings" class="findings">
+                {findings.map(({ message, advice }) => (
+                  <p class="notice warning">
+                    <strong>{message}</strong> {advice}
+                  </p>
+                ))}
+                <p class="quiet">
+                  {findings.length === 0 && 'No node, key, user or script stands out. '}All figures are means, estimated from a sample of the last {time(top.seconds)}.
+                </p>
+              </section>
+              <h2>Where requests wait</h2>
+              <Waits nodes={top.nodes} suspects={findings.map(({ node }) => node)} />
+              <div class="title">
+                <h2>Who causes the load</h2>
+                <select aria-label="Order" value={order.id} onChange={(event) => setOrder(event.currentTarget.value)}>
+                  {ORDERS.map(({ id, label }) => (
+                    <option key={id} value={id}>
+                      {label}
+                    </option>
+                  ))}
+                </select>
+              </div>
+              <Facts facts={Object.fromEntries(ORDERS.map(({ name, measure, format }) => [name, format(top.total[measure])]))} />
+              <div class="rankings">
+                {LISTS.map((list) => (
+                  <Ranking key={list.field} list={list} top={top} order={order} />
+                ))}
+              </div>
+            </>
+          );
+        }}
+      </Loaded>
+    </>
+  );
+}
+
+function Ranking({ list, top, order: { name, measure, format } }: { list: List; top: Schemas['Top']; order: Order }) {
+  const { field, title, column, cell, empty = 'No requests' } = list;
+  // The node sends the busiest rows by each measure.
+  const rows = top[field].toSorted((one, other) => other.usage[measure] - one.usage[measure]).slice(0, MAX_ROWS);
+  const columns: Column<Row>[] = [
+    { name: column, cell },
+    { name: 'Share', kind: 'number', cell: ({ usage }) => <Share share={usage[measure] / top.total[measure] || 0} /> },
+    { name, kind: 'number', cell: ({ usage }) => format(usage[measure]) },
+    { name: 'Latency', kind: 'number', cell: ({ usage }) => time(meanOf(usage, 'secondsPerSecond')) },
+    { name: 'Size', kind: 'number', cell: ({ usage }) => bytes(meanOf(usage, 'bytesPerSecond')) },
+  ];
+  return (
+    <div>
+      <h3>{title}</h3>
+      {/* Hidden keys have no name that could identify their rows. */}
+      <DataTable label={title} rows={rows} columns={columns} id={(row) => rows.indexOf(row)} empty={empty} />
+    </div>
+  );
+}
+
+function Share({ share }: { share: number }) {
+  return (
+    <span class="share">
+      <span class="bar">
+        <i style={{ width: `${100 * share}%` }} />
+      </span>
+      {percent(share)}
+    </span>
+  );
+}
+
+function Key({ row }: { row: Row }) {
+  const name = keyNameOf(row);
+  const item = `${tablePath(row.table ?? '')}/data?${new URLSearchParams(keyOf(row))}`;
+  return (
+    <>
+      {name === null ? (
+        '(hidden)'
+      ) : (
+        <Link href={item} class="key">
+          {name}
+        </Link>
+      )}{' '}
+      <small>{row.table}</small>
+    </>
+  );
+}
