@@ -2,7 +2,7 @@
 
 import { expect, type Page, test } from '@playwright/test';
 
-import { killNode, pidOf, repairNodes, setDiskHangs, urlOf } from './cluster';
+import { pidOf, repairNodes, setDiskHangs, urlOf } from './cluster';
 import { awaitHealthy, createTable, limit, open, put, startLoad } from './page';
 
 /** The first screen must name a problem within this time. */
@@ -64,12 +64,12 @@ test('the list of nodes shows their load, and a node shows its used and free cor
     await open(page, '/nodes');
     await expect(cells('node-1').nth(1)).toHaveText(/^[1-9][\d,.]*\/s$/);
     await expect(cells('node-3').nth(2)).toHaveText(/^[\d.]+ used, ([\d.]+|none) free$/);
-    killNode(3);
-    await expect(cells('node-3').first()).toContainText('Unreachable');
-    for (const column of [1, 2]) await expect(cells('node-3').nth(column)).toHaveText('–');
   } finally {
     stopLoad();
   }
+  process.kill(pidOf(3), 'SIGSTOP');
+  await expect(cells('node-3').first()).toContainText('Unreachable');
+  for (const column of [1, 2]) await expect(cells('node-3').nth(column)).toHaveText('–');
   await open(page, '/nodes/node-1');
   await expect(page.getByRole('figure', { name: 'Processor' }).getByRole('listitem')).toHaveText([/used cores \d/, /free cores \d/]);
 });

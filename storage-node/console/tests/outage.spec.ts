@@ -70,14 +70,15 @@ test('with a killed node, the charts keep their history, and its page shows its 
   }
 });
 
-test('the page of a killed node shows its last charts', async ({ page }) => {
+// Five kills within 15 minutes count as a crash loop, so the next tests pause the node.
+test('the page of a lost node shows its last charts', async ({ page }) => {
   // Another node needs some time to copy the metrics.
   const steps = async () => {
     const response = await page.request.get(`${urlOf(1)}/api/v1/cluster/nodes/node-3/metrics`, { params: { after: Date.now() - 120_000 } });
     return (await response.json()).memoryBytes.filter(Boolean).length;
   };
   await expect.poll(steps).toBeGreaterThanOrEqual(8);
-  killNode(3);
+  process.kill(pidOf(3), 'SIGSTOP');
   await expect.poll(async () => (await statusOf(page)).nodes.find(({ name }) => name === 'node-3')?.alive).toBe(false);
   await open(page, '/nodes/node-3');
   await expect(page.getByText('The charts end when the node was lost')).toBeVisible();
@@ -105,7 +106,8 @@ test('the heat map has a time axis and a scale, and marks the steps that lack a 
     await map.locator('canvas').hover({ position: { x: 131, y: 5 } });
     await expect(map.locator('figcaption')).toHaveText(/\d\/s$/);
 
-    killNode(3);
+    stopLoad();
+    process.kill(pidOf(3), 'SIGSTOP');
     await expect(badge(page)).toContainText('Degraded');
     await reloadUntilVisible(map.getByRole('img', { name: /^Incomplete/ }).last());
     await expect(map.getByRole('listitem').filter({ hasText: 'Incomplete' })).toBeVisible();
@@ -114,9 +116,9 @@ test('the heat map has a time axis and a scale, and marks the steps that lack a 
   }
 });
 
-test('a killed node is one problem, and the cluster is not called balanced', async ({ page }) => {
+test('a lost node is one problem, and the cluster is not called balanced', async ({ page }) => {
   await open(page, '/');
-  killNode(3);
+  process.kill(pidOf(3), 'SIGSTOP');
   const problems = page.getByRole('list', { name: 'Active problems' }).getByRole('listitem');
   const all = /node-3 is unreachable.*too few healthy replicas.*does not have all its voters/;
   await expect(problems).toHaveText([all]);
