@@ -25,7 +25,7 @@ function nodes(third: Partial<Node> = {}, all: Partial<Node> = {}): Node[] {
 function messagesOf(changes: Partial<Top>): string[] {
   const total = usage(30_000);
   const rows = { tables: [{ table: 'orders', usage: total }], operations: [{ operation: 'put', usage: total }], users: [{ user: 'shop', usage: total }] };
-  return findingsOf({ seconds: 10, missingNodes: [], total, ...rows, keys: [], clients: [], nodes: nodes(), ...changes }).map(({ message }) => message);
+  return findingsOf({ missingNodes: [], total, ...rows, keys: [], clients: [], nodes: nodes(), ...changes }).map(({ message }) => message);
 }
 
 test('an even load has no findings', () => {
@@ -40,10 +40,9 @@ test('an idle cluster has no findings', () => {
   expect(messagesOf({ ...idle, total: usage(2), keys: [{ table: 'locks', key: 'leader', usage: usage(2) }] })).toEqual([]);
 });
 
-test('a hot key is found, also if it is hidden', () => {
+test('a hot key is found', () => {
   const row = { table: 'orders', usage: usage(15_000) };
   expect(messagesOf({ keys: [{ ...row, key: 'a' }] })).toEqual(['The key "a" of orders is hot: it gets 50 % of the requests (15,000/s).']);
-  expect(messagesOf({ keys: [row] })).toEqual([expect.stringMatching(/^A key of orders is hot/)]);
 });
 
 test('large values are found by their user, or else by their table', () => {

@@ -57,7 +57,7 @@ test('the URL keeps the table and the order', async ({ page }) => {
   await expect(firstRow(page, 'Keys')).toContainText('large');
 
   await open(page, `/top?table=${idle}`);
-  await expect(list(page, 'Keys')).toContainText('No key stands out');
+  await expect(list(page, 'Keys')).toContainText('No key that you may read stands out');
   await page.getByRole('link', { name: 'Show all tables' }).click();
   await expect(firstRow(page, 'Tables')).toContainText(table);
 });

@@ -28,19 +28,19 @@ const MIN_NODE_RATIO = 3;
 /** Below this rate, a mean has too few samples. */
 const MIN_CALLS_PER_SECOND = 1;
 
-/** What a node can be short of. */
+/** What a node can be short of. Without processor time its syncs take long too, so only the first counts. */
 const RESOURCES = [
-  {
-    cause: 'disk',
-    delayOf: (node: Node) => node.syncSeconds ?? null,
-    describe: (name: string, delay: string) => `The disk of ${name} is slow: a sync takes ${delay}`,
-    advice: 'Check the disk and what else uses it, or drain the node.',
-  },
   {
     cause: 'processor',
     delayOf: (node: Node) => node.processorDelaySeconds,
     describe: (name: string, delay: string) => `${name} is short of processor time: a task waits ${delay}`,
     advice: 'Give the node more processors, or move other programs off its machine.',
+  },
+  {
+    cause: 'disk',
+    delayOf: (node: Node) => node.syncSeconds ?? null,
+    describe: (name: string, delay: string) => `The disk of ${name} is slow: a sync takes ${delay}`,
+    advice: 'Check the disk and what else uses it, or drain the node.',
   },
 ];
 
@@ -50,7 +50,7 @@ export function findingsOf(top: Top): Finding[] {
 
 function slowNodes({ nodes }: Top): Finding[] {
   const isIdle = nodes.reduce((sum, node) => sum + node.callsPerSecond, 0) < MIN_CALLS_PER_SECOND;
-  return RESOURCES.flatMap(({ cause, delayOf, describe, advice }) =>
+  const findings: Finding[] = RESOURCES.flatMap(({ cause, delayOf, describe, advice }) =>
     nodes.flatMap((node) => {
       const others = nodes.filter((other) => other !== node);
       const delay = delayOf(node);
@@ -66,6 +66,7 @@ function slowNodes({ nodes }: Top): Finding[] {
       return { node: node.name, message: `Requests on ${node.name} wait mostly for the ${cause}: ${decimal(waiting)} at a time.`, advice };
     }),
   );
+  return findings.filter((finding) => findings.find(({ node }) => node === finding.node) === finding);
 }
 
 function hotKeys({ keys, total }: Top): Finding[] {
@@ -73,11 +74,9 @@ function hotKeys({ keys, total }: Top): Finding[] {
   return keys
     .filter(({ usage }) => usage.callsPerSecond > minCalls)
     .map((row) => {
-      const key = keyNameOf(row);
       const calls = row.usage.callsPerSecond;
-      const subject = key === null ? 'A key' : `The key "${key}"`;
       return {
-        message: `${subject} of ${row.table} is hot: it gets ${percent(calls / total.callsPerSecond)} of the requests (${rate(calls)}).`,
+        message: `The key "${keyNameOf(row)}" of ${row.table} is hot: it gets ${percent(calls / total.callsPerSecond)} of the requests (${rate(calls)}).`,
         advice: 'Cache it in the client, or spread it over several keys: more nodes do not help one key.',
       };
     });

@@ -14,8 +14,7 @@ export const meanOf = (usage: Usage, measure: keyof Usage) => (usage.callsPerSec
 export const waitingOn = ({ waits }: Schemas['TopNode'], cause?: string) =>
   waits.reduce((sum, wait) => sum + (wait.cause === (cause ?? wait.cause) ? wait.requests : 0), 0);
 
-/** The key; null if the user may not read it. */
-export const keyNameOf = (row: Row) => (row.key == null && row.key64 == null ? null : shorten(formatKey(keyOf(row)), 40));
+export const keyNameOf = (row: Row) => shorten(formatKey(keyOf(row)), 40);
 
 export const userNameOf = ({ user }: Row) => (user == null ? '(other users)' : user || '(anonymous)');
 

@@ -45,7 +45,7 @@ interface List {
 }
 
 const LISTS: List[] = [
-  { field: 'keys', title: 'Keys', column: 'Key', cell: (row) => <Key row={row} />, empty: 'No key stands out' },
+  { field: 'keys', title: 'Keys', column: 'Key', cell: (row) => <Key row={row} />, empty: 'No key that you may read stands out' },
   { field: 'tables', title: 'Tables', column: 'Table', cell: ({ table }) => (table ? <Link href={topPath(table)}>{table}</Link> : '–') },
   {
     field: 'operations',
@@ -97,7 +97,7 @@ export function Top() {
                   </p>
                 ))}
                 <p class="quiet">
-                  {findings.length === 0 && 'No node, key, user or script stands out. '}All figures are means, estimated from a sample of the last {time(top.seconds)}.
+                  {findings.length === 0 && 'No node, key, user or script stands out. '}All figures are means, estimated from a sample of the last ten seconds.
                 </p>
               </section>
               <h2>Where requests wait</h2>
@@ -140,7 +140,6 @@ function Ranking({ list, top, order: { name, measure, format } }: { list: List; 
   return (
     <div>
       <h3>{title}</h3>
-      {/* Hidden keys have no name that could identify their rows. */}
       <DataTable label={title} rows={rows} columns={columns} id={(row) => rows.indexOf(row)} empty={empty} />
     </div>
   );
@@ -158,17 +157,12 @@ function Share({ share }: { share: number }) {
 }
 
 function Key({ row }: { row: Row }) {
-  const name = keyNameOf(row);
   const item = `${tablePath(row.table ?? '')}/data?${new URLSearchParams(keyOf(row))}`;
   return (
     <>
-      {name === null ? (
-        '(hidden)'
-      ) : (
-        <Link href={item} class="key">
-          {name}
-        </Link>
-      )}{' '}
+      <Link href={item} class="key">
+        {keyNameOf(row)}
+      </Link>{' '}
       <small>{row.table}</small>
     </>
   );
