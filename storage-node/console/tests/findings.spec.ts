@@ -22,11 +22,13 @@ function nodes(third: Partial<Node> = {}, all: Partial<Node> = {}): Node[] {
 }
 
 /** The findings of an even load with these changes. */
-function messagesOf(changes: Partial<Top>): string[] {
+function findingsWith(changes: Partial<Top>) {
   const total = usage(30_000);
   const rows = { tables: [{ table: 'orders', usage: total }], operations: [{ operation: 'put', usage: total }], users: [{ user: 'shop', usage: total }] };
-  return findingsOf({ missingNodes: [], total, ...rows, keys: [], clients: [], nodes: nodes(), ...changes }).map(({ message }) => message);
+  return findingsOf({ missingNodes: [], total, ...rows, keys: [], clients: [], nodes: nodes(), ...changes });
 }
+
+const messagesOf = (changes: Partial<Top>) => findingsWith(changes).map(({ message }) => message);
 
 test('an even load has no findings', () => {
   expect(messagesOf({})).toEqual([]);
@@ -40,9 +42,20 @@ test('an idle cluster has no findings', () => {
   expect(messagesOf({ ...idle, total: usage(2), keys: [{ table: 'locks', key: 'leader', usage: usage(2) }] })).toEqual([]);
 });
 
-test('a hot key is found', () => {
-  const row = { table: 'orders', usage: usage(15_000) };
-  expect(messagesOf({ keys: [{ ...row, key: 'a' }] })).toEqual(['The key "a" of orders is hot: it gets 50 % of the requests (15,000/s).']);
+test('a hot key is found, with its operation and user if they are certain', () => {
+  const keys = [{ table: 'orders', key: 'a', usage: usage(15_000) }];
+  const hot = 'The key "a" of orders is hot: it gets 50 % of the requests (15,000/s)';
+  expect(messagesOf({ keys })).toEqual([`${hot}, mostly with put and from the user shop.`]);
+  // The busiest user may be the one that uses the other keys.
+  const users = [{ user: 'shop', usage: usage(18_000) }];
+  expect(messagesOf({ keys, users })).toEqual([`${hot}, mostly with put.`]);
+  expect(messagesOf({ keys, users, operations: [] })).toEqual([`${hot}.`]);
+});
+
+test('a hot key can be cached only if it is mostly read', () => {
+  const keys = [{ table: 'orders', key: 'a', usage: usage(27_000) }];
+  expect(findingsWith({ keys, operations: [{ operation: 'INCR', usage: usage(27_000) }] })[0]?.advice).toMatch(/^Shard it/);
+  expect(findingsWith({ keys, operations: [{ operation: 'GET', usage: usage(27_000, 200, 0) }] })[0]?.advice).toMatch(/^Cache it/);
 });
 
 test('large values are found by their user, or else by their table', () => {
@@ -55,9 +68,30 @@ test('large values are found by their user, or else by their table', () => {
   expect(messagesOf({ total, tables, users: [{ user: '', usage: total }] })).toEqual([expect.stringMatching(/^The table images causes/)]);
 });
 
-test('a slow script is found', () => {
-  const operations = [{ operation: 'EVALSHA', script: '0123456789abcdef', usage: usage(10, 200, 0.06) }];
-  expect(messagesOf({ operations })).toEqual(['The script 01234567 is slow: it executes for 60 ms per request, and 600 ms per second.']);
+test('large values have the size of a key, and explain their slow operation', () => {
+  const sender = usage(200, 1 << 18, 0.002);
+  const total = { ...usage(300), bytesPerSecond: usage(100).bytesPerSecond + sender.bytesPerSecond };
+  const keys = [
+    { table: 'orders', key: 'small', usage: usage(10) },
+    { table: 'images', key: 'logo', usage: usage(2, 1 << 20) },
+  ];
+  const load = { total, keys, users: [{ user: 'ann', usage: sender }] };
+  const large = 'The user ann causes 100 % of the bytes: 1 MiB per request for keys such as "logo" of images, and 200 B for the others.';
+  expect(messagesOf({ ...load, operations: [{ operation: 'SET', usage: sender }] })).toEqual([large]);
+  expect(messagesOf({ ...load, operations: [{ operation: 'SORT', usage: usage(10, 200, 0.06) }] })).toEqual([large, expect.stringMatching(/^The operation SORT/)]);
+});
+
+test('a slow script is found, with its table and user', () => {
+  const script = usage(10, 200, 0.06);
+  const operations = [{ operation: 'EVALSHA', script: '0123456789abcdef', usage: script }];
+  const users = [
+    { user: 'shop', usage: usage(1_000) },
+    { user: 'reports', usage: script },
+  ];
+  const total = usage(1_010, 200, 0.0006);
+  expect(messagesOf({ total, operations, users, tables: [{ table: 'orders', usage: total }] })).toEqual([
+    'The script 01234567 is slow: it executes for 60 ms per request and 600 ms per second, mostly on orders and from the user reports.',
+  ]);
 });
 
 test('a node with a slow disk or too little processor time is found', () => {

@@ -113,7 +113,7 @@ test('a slow table is named, and leads to its slow operations', async ({ page })
   // Writes that fail meanwhile are another problem of the same table.
   const slow = problems(page).getByRole('listitem').filter({ hasText: `perations on ${table} are slow` });
   await expect(slow).toBeVisible(named);
-  await expect(slow.getByRole('link', { name: 'Show load' })).toHaveAttribute('href', '/console/top');
+  await expect(slow.getByRole('link', { name: 'Show in Top' })).toHaveAttribute('href', '/console/top');
   await slow.getByRole('link', { name: table }).click();
   await expect(page.getByRole('region', { name: 'Slow operations' }).getByRole('row', { name: /put/ }).first()).toBeVisible();
   await awaitHealthy(page);

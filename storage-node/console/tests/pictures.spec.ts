@@ -26,6 +26,7 @@ const INCIDENT_VIEWS = {
   'slow-table': '/tables/orders',
 };
 const WIDE = { width: 1280, height: 860 };
+const PHONE = { width: 412, height: 840 };
 
 test.skip(!process.env.CONSOLE_PICTURES, 'it runs only with CONSOLE_PICTURES=FOLDER');
 // A trace would take processor time from the nodes.
@@ -79,7 +80,7 @@ test('a healthy cluster, for the README', async ({ page }) => {
 test('backups and tables', async ({ page }) => {
   Object.keys(TABLES).forEach(flushTable);
   await takeBackups(page);
-  await take(page, 'tables', '/tables', { ...WIDE, height: 380 });
+  await take(page, 'tables', '/tables', { ...WIDE, height: 410 });
 });
 
 test('node-2 is lost, the disk of node-3 is slow, and then node-3 is lost too', async ({ page }) => {
@@ -90,10 +91,31 @@ test('node-2 is lost, the disk of node-3 is slow, and then node-3 is lost too', 
     await setTimeout(2_000);
     setDiskHangs('node-3', false);
   }
-  await take(page, 'overview-phone', '/', { width: 412, height: 840 });
-  for (const [name, view] of Object.entries(INCIDENT_VIEWS)) await take(page, name, view, view === '/' ? { ...WIDE, height: 1_100 } : WIDE);
+  await take(page, 'overview-phone', '/', PHONE);
+  for (const [name, view] of Object.entries(INCIDENT_VIEWS)) await take(page, name, view, ['/', '/top'].includes(view) ? { ...WIDE, height: 1_100 } : WIDE);
 
   process.kill(pidOf(3), 'SIGSTOP');
   await take(page, 'no-majority', '/', WIDE, 'no metadata leader');
   await take(page, 'events-no-majority', '/events', { ...WIDE, height: 480 }, 'node-3 is unreachable');
+});
+
+test('data, settings and rebalancing', async ({ page }) => {
+  await awaitHealthy(page);
+  await page.request.post(`${urlOf(1)}/api/v1/tables`, { data: { name: 'people', partitions: 6 } });
+  await take(page, 'table-load-test', '/tables/people/load-test', { ...WIDE, height: 520 });
+  await page.getByLabel('Items', { exact: true }).fill('100');
+  await page.getByRole('button', { name: 'Generate' }).click();
+  await expect(page.getByText('100 items written')).toBeVisible();
+  const item = '/tables/people/data?key=people%2F00000001';
+  await take(page, 'table-data-key-a', item, WIDE, 'Indent');
+  await take(page, 'table-data-key-a-phone', item, PHONE, 'Indent');
+  await take(page, 'settings', '/settings');
+
+  // A node that returns leads no partitions.
+  killNode(2);
+  await open(page, '/');
+  await expect(page.getByRole('list', { name: 'Active problems' })).toContainText('node-2 is unreachable');
+  repairNodes();
+  await expect(page.getByRole('status')).toContainText('Not balanced; 3 nodes');
+  await take(page, 'rebalancing', '/rebalancing', { ...WIDE, height: 600 }, 'Start rebalancing');
 });

@@ -8,7 +8,7 @@ import { bytes, clock } from '../format';
 
 const HEIGHT = 150;
 /** The space around the curves in pixels. The labels of the axes are on the left and at the bottom. */
-const MARGIN = { top: 8, right: 20, bottom: 24, left: 58 };
+const MARGIN = { top: 8, right: 28, bottom: 24, left: 58 };
 const AXIS_FONT = '11px system-ui, sans-serif';
 const DAY_SECONDS = 86_400;
 /** A new cluster has too few steps for an axis. */

@@ -4,9 +4,8 @@ import { Link } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
 import { bytes, count, decimal, rate, time } from '../format';
-import { useGet } from '../live';
+import { MIN_DELAY_SECONDS } from '../top/findings';
 import { type Column, DataTable } from './data-table';
-import { METRICS_INTERVAL_MS } from './metrics';
 import { DiskUsage, nodePath } from './view';
 
 type Node = Schemas['Node'];
@@ -32,11 +31,13 @@ export function NodeStatus({ node }: { node: Node }) {
   );
 }
 
-export function ProcessorUsage({ load: { processorUsedCores, processorFreeCores } }: { load: Load }) {
+export function ProcessorUsage({ load: { processorUsedCores, processorFreeCores, processorDelaySeconds } }: { load: Load }) {
+  // A machine that is fully used does no harm until tasks wait.
+  const style = processorDelaySeconds >= MIN_DELAY_SECONDS ? 'severity warning' : '';
   return (
     <>
       {decimal(processorUsedCores)} used,{' '}
-      {processorFreeCores < MIN_FREE_CORES ? <span class="severity warning">none free</span> : `${decimal(processorFreeCores)} free`}
+      {processorFreeCores < MIN_FREE_CORES ? <span class={style}>none free</span> : `${decimal(processorFreeCores)} free`}
     </>
   );
 }
@@ -56,10 +57,8 @@ const COLUMNS: Column<Row>[] = [
   { name: 'Zone', value: ({ zone }) => zone, cell: ({ zone }) => zone || '–' },
 ];
 
-export function NodeTable({ nodes }: { nodes: Node[] }) {
-  const top = useGet('/api/v1/cluster/top', { query: { limit: 1 } }, METRICS_INTERVAL_MS);
-  // After a failed request, the last load would seem current.
-  const loads = new Map(top.problem ? [] : top.value?.nodes.map((load) => [load.name, load]));
+export function NodeTable({ nodes, top }: { nodes: Node[]; top: Schemas['Top'] | undefined }) {
+  const loads = new Map(top?.nodes.map((load) => [load.name, load]));
   const rows = nodes.map((node) => ({ ...node, load: node.alive ? loads.get(node.name) : undefined }));
   return <DataTable label="Nodes" rows={rows} columns={COLUMNS} id={({ id }) => id} order="Status" />;
 }

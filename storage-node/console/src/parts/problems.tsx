@@ -85,12 +85,14 @@ function Duration({ problem: { sinceSecondsAgo, lastReportedSecondsAgo } }: { pr
   );
 }
 
-function Advice({ problem: { advice } }: { problem: Problem }) {
-  return <p>{advice.split('`').map((part, position) => (position % 2 ? <code key={position}>{part}</code> : part))}</p>;
+function Advice({ problem }: { problem: Problem }) {
+  // The advice is written for the command line.
+  const command = (text: string) => (text === 'trilith top' ? <Link href={loadPathOf(problem)}>Top</Link> : <code>{text}</code>);
+  return <p>{problem.advice.split('`').map((part, position) => (position % 2 ? command(part) : part))}</p>;
 }
 
 function Links({ problem }: { problem: Problem }) {
-  const { kind, affected, names } = problem;
+  const { kind, affected } = problem;
   const view = VIEWS[kind];
   return (
     <div class="links">
@@ -101,9 +103,8 @@ function Links({ problem }: { problem: Problem }) {
       ))}
       {affected > MAX_NAMES && <span class="quiet">and {affected - MAX_NAMES} more</span>}
       {LOAD_PROBLEMS.includes(kind) && (
-        // Another table may be what makes a table slow.
-        <Link class="button" href={topPath(kind === 'hot_key' && affected === 1 ? names[0] : undefined)}>
-          Show load
+        <Link class="button" href={loadPathOf(problem)}>
+          Show in Top
         </Link>
       )}
       {view && (
@@ -114,6 +115,9 @@ function Links({ problem }: { problem: Problem }) {
     </div>
   );
 }
+
+/** Only a hot key leads to the load of its table: another table may be what makes a table slow. */
+const loadPathOf = ({ kind, affected, names }: Problem) => topPath(kind === 'hot_key' && affected === 1 ? names[0] : undefined);
 
 /** The names that get a link. "other tables" is no name. */
 const linkedNames = ({ names }: Problem) => names.slice(0, MAX_NAMES).filter((name) => !name.includes(' '));

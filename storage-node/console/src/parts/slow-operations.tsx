@@ -32,11 +32,11 @@ const COLUMNS: Column<Operation>[] = [
       </>
     ),
   },
-  { name: 'Key', value: nameOf, cell: (operation) => <code title={nameOf(operation)}>{shorten(nameOf(operation), 40) || '–'}</code> },
-  { name: 'Client', value: clientOf, cell: (operation) => <span title={clientOf(operation)}>{shorten(clientOf(operation), 40) || '–'}</span> },
+  { name: 'Key', kind: 'text', value: nameOf, cell: (operation) => <code title={nameOf(operation)}>{shorten(nameOf(operation), 40) || '–'}</code> },
+  { name: 'Client', kind: 'text', value: clientOf, cell: (operation) => <span title={clientOf(operation)}>{shorten(clientOf(operation), 40) || '–'}</span> },
   // The rest of the time, the leader processed the operation.
   {
-    name: 'Waited for a leader',
+    name: 'Leader wait',
     kind: 'number',
     value: ({ waitedSeconds }) => waitedSeconds,
     cell: ({ waitedSeconds }) => (waitedSeconds == null ? '–' : time(waitedSeconds)),

@@ -7,12 +7,16 @@ import { shorten } from '../format';
 type Row = Schemas['TopRow'];
 type Usage = Schemas['TopUsage'];
 
+export const MAX_ROWS = 10;
+
 /** The mean of a measure for one request. */
 export const meanOf = (usage: Usage, measure: keyof Usage) => (usage.callsPerSecond > 0 ? usage[measure] / usage.callsPerSecond : 0);
 
 /** The mean number of requests that wait on a node, for one cause or for all. */
 export const waitingOn = ({ waits }: Schemas['TopNode'], cause?: string) =>
   waits.reduce((sum, wait) => sum + (wait.cause === (cause ?? wait.cause) ? wait.requests : 0), 0);
+
+export const busiestFirst = (rows: Row[], measure: keyof Usage) => rows.toSorted((one, other) => other.usage[measure] - one.usage[measure]);
 
 export const keyNameOf = (row: Row) => shorten(formatKey(keyOf(row)), 40);
 

@@ -12,11 +12,13 @@ import { Chart, type Curve } from '../parts/chart';
 import { Allowed, useStatus } from '../parts/cluster';
 import { ConfirmButton, Dialog } from '../parts/confirm';
 import { type Event, Timeline, useRecentEvents } from '../parts/events';
+import { Findings, useTop } from '../parts/findings';
 import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, periodOf, useRange } from '../parts/metrics';
 import { ifReported, NodeStatus } from '../parts/node-table';
 import { ProblemList } from '../parts/problems';
 import { SlowOperations } from '../parts/slow-operations';
 import { DiskUsage, Facts, Loaded, Title } from '../parts/view';
+import { findingsOf } from '../top/findings';
 
 type Node = Schemas['Node'];
 
@@ -25,6 +27,7 @@ const RECENT_EVENTS = 8;
 export function NodeView({ name }: { name: string }) {
   const status = useStatus();
   const events = useRecentEvents().value?.events ?? [];
+  const top = useTop();
   return (
     <Loaded live={status}>
       {({ nodes, problems }) => {
@@ -44,6 +47,7 @@ export function NodeView({ name }: { name: string }) {
                 <ProblemList causes={own} />
               </div>
             )}
+            {top && <Findings findings={findingsOf(top).filter((finding) => finding.node?.name === node.name)} hasLinks />}
             <Details node={node} />
             <Metrics node={node} events={events} />
             {node.alive && (
@@ -77,7 +81,7 @@ function Details({ node }: { node: Node }) {
       facts={{
         Status: <NodeStatus node={node} />,
         Leaders: ifReported(node, String(node.leaders)),
-        Replicas: <Link href={`/partitions?filter=${encodeURIComponent(node.name)}`}>{maxReplicas ? `${replicas} of ${maxReplicas}` : replicas}</Link>,
+        Replicas: <Link href={`/partitions?filter=${encodeURIComponent(node.name)}`}>{maxReplicas ? `${replicas} (limit: ${maxReplicas})` : replicas}</Link>,
         'Replication lag': ifReported(node, count(node.entriesBehind, 'entry', 'entries')),
         Disk: <DiskUsage free={node.diskFreeBytes} total={node.diskTotalBytes} />,
         Uptime: ifReported(node, time(node.uptimeSeconds)),

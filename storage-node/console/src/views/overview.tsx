@@ -10,11 +10,13 @@ import type { Values } from '../parts/chart';
 import { useHealth, useStatus } from '../parts/cluster';
 import { type Column, DataTable } from '../parts/data-table';
 import { type Event, LocalView, Timeline, useRecentEvents } from '../parts/events';
+import { Findings, useTop } from '../parts/findings';
 import { ChartOptions, MAX_NODE_CURVES, METRICS_INTERVAL_MS, NodeCharts, OperationCharts, throughputOf, useRange } from '../parts/metrics';
 import { NodeTable } from '../parts/node-table';
 import { ProblemList, SeverityLabel } from '../parts/problems';
 import { Summary } from '../parts/summary';
 import { Loaded, tablePath, Title, TopLink } from '../parts/view';
+import { findingsOf } from '../top/findings';
 
 const MINUTE_MS = 60_000;
 const RECENT_EVENTS = 8;
@@ -23,6 +25,7 @@ const SLOWEST_TABLES = 7;
 export function Overview() {
   const status = useStatus();
   const events = useRecentEvents();
+  const top = useTop();
   return (
     <>
       <Title text="Overview">
@@ -32,11 +35,12 @@ export function Overview() {
         {(value) => (
           <>
             <Health status={value} />
+            {top && <Findings findings={findingsOf(top)} hasLinks />}
             <Summary status={value} />
             <Load events={events.value?.events ?? []} />
             <div class="columns">
               <section>
-                <h2>Slowest tables</h2>
+                <h2>Slowest tables in the last minute</h2>
                 <SlowestTables />
               </section>
               <section>
@@ -45,7 +49,7 @@ export function Overview() {
               </section>
             </div>
             <h2>Nodes</h2>
-            <NodeTable nodes={value.nodes} />
+            <NodeTable nodes={value.nodes} top={top} />
             <p class="quiet">
               Trilith {value.version} · {count(value.tables, 'table')} · {count(value.partitions, 'partition')}
               {value.leader && ` · Metadata leader: ${value.leader.name}`}

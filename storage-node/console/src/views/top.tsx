@@ -8,17 +8,19 @@ import { keyOf } from '../api/items';
 import { bytes, decimal, percent, rate, time } from '../format';
 import { useGet } from '../live';
 import { type Column, DataTable } from '../parts/data-table';
+import { Findings } from '../parts/findings';
 import { MissingNodes } from '../parts/metrics';
 import { Facts, Loaded, tablePath, Title, topPath } from '../parts/view';
 import { Waits } from '../parts/waits';
 import { findingsOf } from '../top/findings';
-import { clientNameOf, keyNameOf, meanOf, userNameOf } from '../top/rows';
+import { busiestFirst, clientNameOf, keyNameOf, MAX_ROWS, meanOf, userNameOf } from '../top/rows';
 
 type Row = Schemas['TopRow'];
 type Usage = Schemas['TopUsage'];
 
 const TOP_INTERVAL_MS = 2_000;
-const MAX_ROWS = 10;
+/** With an even load, the sample has arbitrary keys with smaller shares. */
+const MIN_KEY_SHARE = 0.01;
 
 interface Order {
   id: string;
@@ -45,8 +47,6 @@ interface List {
 }
 
 const LISTS: List[] = [
-  { field: 'keys', title: 'Keys', column: 'Key', cell: (row) => <Key row={row} />, empty: 'No key that you may read stands out' },
-  { field: 'tables', title: 'Tables', column: 'Table', cell: ({ table }) => (table ? <Link href={topPath(table)}>{table}</Link> : '–') },
   {
     field: 'operations',
     title: 'Operations',
@@ -58,6 +58,8 @@ const LISTS: List[] = [
     ),
   },
   { field: 'users', title: 'Users', column: 'User', cell: userNameOf },
+  { field: 'keys', title: 'Keys', column: 'Key', cell: (row) => <Key row={row} />, empty: 'No key that you may read stands out' },
+  { field: 'tables', title: 'Tables', column: 'Table', cell: ({ table }) => (table ? <Link href={topPath(table)}>{table}</Link> : '–') },
   {
     field: 'clients',
     title: 'Clients',
@@ -73,7 +75,6 @@ const LISTS: List[] = [
 export function Top() {
   const [params, setParams] = useSearchParams();
   const table = params.get('table');
-  const order = ORDERS.find(({ id }) => id === params.get('order')) ?? ORDERS[0];
   const setOrder = (id: string) => setParams((before) => ({ ...Object.fromEntries(before), order: id }), { replace: true });
   const live = useGet('/api/v1/cluster/top', { query: { ...(table && { table }), limit: MAX_ROWS } }, TOP_INTERVAL_MS);
   return (
@@ -87,21 +88,20 @@ export function Top() {
       <Loaded live={live}>
         {(top) => {
           const findings = findingsOf(top);
+          const suggested = findings.find(({ measure }) => measure)?.measure;
+          const order = ORDERS.find(({ id }) => id === params.get('order')) ?? ORDERS.find(({ measure }) => measure === suggested) ?? ORDERS[0];
           return (
             <>
               <MissingNodes names={top.missingNodes} />
-              <section aria-label="Findings" class="findings">
-                {findings.map(({ message, advice }) => (
-                  <p class="notice warning">
-                    <strong>{message}</strong> {advice}
-                  </p>
-                ))}
-                <p class="quiet">
-                  {findings.length === 0 && 'No node, key, user or script stands out. '}All figures are means, estimated from a sample of the last ten seconds.
+              <Findings findings={findings} />
+              {findings.length === 0 && (
+                <p class="notice healthy">
+                  <strong>No node, key, user or script stands out.</strong>
                 </p>
-              </section>
+              )}
+              <p class="quiet">All figures are means, estimated from a sample of the last ten seconds.</p>
               <h2>Where requests wait</h2>
-              <Waits nodes={top.nodes} suspects={findings.map(({ node }) => node)} />
+              <Waits nodes={top.nodes} findings={findings} />
               <div class="title">
                 <h2>Who causes the load</h2>
                 <select aria-label="Order" value={order.id} onChange={(event) => setOrder(event.currentTarget.value)}>
@@ -128,11 +128,14 @@ export function Top() {
 
 function Ranking({ list, top, order: { name, measure, format } }: { list: List; top: Schemas['Top']; order: Order }) {
   const { field, title, column, cell, empty = 'No requests' } = list;
+  const shareOf = ({ usage }: Row) => usage[measure] / top.total[measure] || 0;
   // The node sends the busiest rows by each measure.
-  const rows = top[field].toSorted((one, other) => other.usage[measure] - one.usage[measure]).slice(0, MAX_ROWS);
+  const rows = busiestFirst(top[field], measure)
+    .filter((row) => field !== 'keys' || shareOf(row) >= MIN_KEY_SHARE)
+    .slice(0, MAX_ROWS);
   const columns: Column<Row>[] = [
     { name: column, cell },
-    { name: 'Share', kind: 'number', cell: ({ usage }) => <Share share={usage[measure] / top.total[measure] || 0} /> },
+    { name: 'Share', kind: 'number', cell: (row) => <Share share={shareOf(row)} /> },
     { name, kind: 'number', cell: ({ usage }) => format(usage[measure]) },
     { name: 'Latency', kind: 'number', cell: ({ usage }) => time(meanOf(usage, 'secondsPerSecond')) },
     { name: 'Size', kind: 'number', cell: ({ usage }) => bytes(meanOf(usage, 'bytesPerSecond')) },
