@@ -38,7 +38,7 @@ mod demand;
 mod entry_slots;
 pub mod fair_share;
 mod load;
-pub mod pattern_pacer;
+pub mod pacer;
 mod quotas;
 mod recent_writes;
 mod state;

@@ -13,7 +13,7 @@ use proto::v1::{Addresses, Failure, MapResponse, NodeEntry, Reason};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::pattern_pacer::PatternPacer;
+use crate::admission::pacer::Pacer;
 use crate::admission::{Admission, Load};
 use crate::backup::{OpenStore, RealStores, Stores};
 use crate::config::MemoryBudget;
@@ -97,7 +97,7 @@ pub struct Node {
     pub admission: Arc<Admission>,
     /// The channels that have subscribers on this node.
     pub channels: Arc<Channels>,
-    pub pattern_pacer: Arc<PatternPacer>,
+    pub pacer: Arc<Pacer>,
     pub client_list: Arc<ClientList>,
     /// Why this node is no member although it belongs to a cluster.
     unusable_data: Mutex<Option<String>>,
@@ -216,12 +216,12 @@ impl Node {
                 &[],
                 move || counted.incidents(),
             );
-            let pattern_pacer = Arc::<PatternPacer>::default();
+            let pacer = Arc::<Pacer>::default();
             let node = Arc::new(Self {
                 damage,
                 admission: Admission::new(Arc::clone(&access), load),
-                channels: Channels::new(Arc::clone(&access), Arc::clone(&pattern_pacer), metrics.registry()),
-                pattern_pacer,
+                channels: Channels::new(Arc::clone(&access), Arc::clone(&pacer), metrics.registry()),
+                pacer,
                 client_list: Arc::default(),
                 unusable_data: Mutex::default(),
                 stores,

@@ -20,6 +20,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use futures::FutureExt;
+use storage_node::admission::pacer::Pacer;
 use storage_node::config::AllowedHosts;
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
@@ -60,11 +61,17 @@ impl Health for Node {
 struct ProbeState {
     health: Arc<dyn Health>,
     metrics: Arc<Metrics>,
+    pacer: Arc<Pacer>,
 }
 
 /// The routes of the probes and of `/metrics`, also under the names that Spring Boot has for them.
-pub fn router(health: Arc<dyn Health>, metrics: Arc<Metrics>, access: &Arc<AccessControl>) -> Router {
-    let state = ProbeState { health, metrics };
+pub fn router(
+    health: Arc<dyn Health>,
+    metrics: Arc<Metrics>,
+    pacer: Arc<Pacer>,
+    access: &Arc<AccessControl>,
+) -> Router {
+    let state = ProbeState { health, metrics, pacer };
     let metrics = Router::new()
         .route("/metrics", get(metrics_text))
         .route("/actuator/metrics", get(metrics_text))
@@ -169,5 +176,6 @@ async fn readyz(State(shown): State<ProbeState>) -> Response {
 }
 
 async fn metrics_text(State(shown): State<ProbeState>) -> Response {
+    shown.pacer.wait_for_turn().await;
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], shown.metrics.text()).into_response()
 }

@@ -130,7 +130,12 @@ impl Servers {
                 clients.push(tokio::spawn(server));
             }
 
-            let probes = http::router(Arc::clone(node) as _, Arc::clone(&node.metrics), &node.access);
+            let probes = http::router(
+                Arc::clone(node) as _,
+                Arc::clone(&node.metrics),
+                Arc::clone(&node.pacer),
+                &node.access,
+            );
             let admitted = probes
                 .clone()
                 .merge(http::rest::router(Operations::new(Arc::clone(node), Protocol::Http)))

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::load::{LONG_WAIT, Load};
-use super::state::{Signal, State};
+use super::state::State;
 use crate::observability::waits::WaitCause;
 
 /// The rate is the mean over about this time.
@@ -58,7 +58,6 @@ impl ConnectionCalls {
             let backlog = (timeout() / 2).max(LONG_WAIT).as_millis() as u64;
             let limit = load.calls.ended_per_second.load(Ordering::Relaxed).saturating_mul(backlog) / 1_000;
             if load.calls.in_flight.load(Ordering::Relaxed) > limit && own * connections as u64 >= limit {
-                load.report(Signal::RejectedCall);
                 load.waits[WaitCause::Overload].count_rejections(1);
                 return None;
             }
@@ -79,6 +78,7 @@ impl Drop for Call {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admission::Signal;
 
     #[tokio::test(start_paused = true)]
     async fn an_overloaded_node_accepts_what_it_can_complete_in_time() {
@@ -97,7 +97,10 @@ mod tests {
         assert_eq!(calls.len(), 1_001);
         // Another connection still gets its share.
         assert_eq!(begin(&quiet, 2).len(), 500);
-        tokio::time::advance(Duration::from_secs(1)).await;
+        // Rejections do not prolong the overload. A reader could cause them at will.
+        tokio::time::advance(Duration::from_millis(500)).await;
+        assert_eq!(begin(&busy, 2).len(), 0);
+        tokio::time::advance(Duration::from_millis(500)).await;
         assert_eq!(begin(&busy, 2).len(), 5_000);
     }
 }

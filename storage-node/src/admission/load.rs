@@ -22,6 +22,8 @@ use crate::seams::clock;
 
 /// Under ordinary load, a group does not wait this long for an entry slot.
 pub(super) const LONG_WAIT: Duration = Duration::from_millis(200);
+/// A shorter wait continues an overload. Otherwise the node would accept all calls as soon as rejections help.
+const LONG_WAIT_IN_OVERLOAD: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub struct Load {
@@ -84,7 +86,8 @@ impl Load {
         let began = clock::now();
         let slot = self.entry_slots.acquire(threads, round_trip, lifetime);
         let slot = self.waits[WaitCause::EntrySlots].wait(slot).await;
-        if began.elapsed() >= LONG_WAIT {
+        let waited = began.elapsed();
+        if waited >= LONG_WAIT || waited >= LONG_WAIT_IN_OVERLOAD && self.is(State::Overloaded) {
             self.report(Signal::LongSlotWait);
         }
         slot
@@ -110,5 +113,10 @@ mod tests {
         assert_eq!(time_of(16, Duration::ZERO).await, (LONG_WAIT, false));
         assert_eq!(time_of(32, LONG_WAIT / 2).await, (LONG_WAIT / 2, false));
         assert_eq!(time_of(56, Duration::ZERO).await, (2 * LONG_WAIT, true));
+        for _ in 0..10 {
+            assert_eq!(time_of(16, Duration::ZERO).await, (LONG_WAIT, true));
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(time_of(16, Duration::ZERO).await, (LONG_WAIT, false));
     }
 }

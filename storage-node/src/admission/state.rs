@@ -2,8 +2,7 @@
 //!
 //! ```text
 //!   late timer ───────────▶ busy ───────▶ fewer heartbeats and elections
-//!   long wait for a slot ─┬───┘
-//!   rejected call ────────┴▶ overloaded ─▶ gRPC calls that would miss their deadline are rejected
+//!   long wait for a slot ─▶ overloaded ─▶ gRPC calls that would miss their deadline are rejected
 //!   missed heartbeat ─────▶ starved ────▶ other nodes wait longer before an election
 //! ```
 
@@ -20,7 +19,6 @@ pub enum Signal {
     MissedHeartbeat,
     /// A group has waited long for an entry slot.
     LongSlotWait,
-    RejectedCall,
     /// The compactions of RocksDB do not keep up.
     CompactionsBehind,
     /// Reads that miss the block cache wait for the disk.
@@ -40,12 +38,9 @@ pub enum State {
 }
 
 /// A signal causes a state for this long.
-const RULES: [(Signal, State, Duration); 7] = [
+const RULES: [(Signal, State, Duration); 5] = [
     (Signal::LateTimer, State::Busy, Duration::from_millis(100)),
-    (Signal::LongSlotWait, State::Busy, Duration::from_secs(1)),
     (Signal::LongSlotWait, State::Overloaded, Duration::from_secs(1)),
-    // Otherwise the node would accept all calls again as soon as the rejections have helped.
-    (Signal::RejectedCall, State::Overloaded, Duration::from_secs(1)),
     (Signal::MissedHeartbeat, State::Starved, Duration::from_secs(20)),
     (Signal::CompactionsBehind, State::CompactionsBehind, Duration::from_secs(2)),
     (Signal::SlowReads, State::SlowReads, Duration::from_secs(2)),
@@ -100,8 +95,7 @@ mod tests {
         assert_eq!(states(Signal::LateTimer, 0), [State::Busy]);
         assert_eq!(states(Signal::LateTimer, 100), []);
         assert_eq!(states(Signal::MissedHeartbeat, 19_000), [State::Starved]);
-        assert_eq!(states(Signal::LongSlotWait, 900), [State::Busy, State::Overloaded]);
-        assert_eq!(states(Signal::RejectedCall, 900), [State::Overloaded]);
+        assert_eq!(states(Signal::LongSlotWait, 900), [State::Overloaded]);
         assert!(RULES.iter().all(|(signal, ..)| states(*signal, 20_000).is_empty()));
     }
 }

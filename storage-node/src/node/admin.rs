@@ -48,6 +48,7 @@ impl Node {
             // `Init` and `Join` work before the node has received anything of a cluster.
             Err(_) => self.access.check(context.protocol, &context.caller, permission.into())?,
         }
+        self.pacer.wait_for_turn().await;
         let running = call.execute(CalledNode { node: self, member, context });
         match effect {
             Effect::ReadOnly | Effect::Continuation => running.await,

@@ -146,8 +146,10 @@ impl RequestSample {
                 let weight = (threshold / sampling_size(usage)).max(1.0);
                 let [calls, bytes, seconds, execution_seconds] =
                     fields(usage).map(|value| value * weight / window.as_secs_f64());
+                // One key also stands for all keys of a batch.
+                let is_estimate = weight > 1.0 || usage.calls > 1.0;
                 let usage = TopUsage { calls, bytes, seconds, execution_seconds };
-                estimates.push((Arc::clone(row), Sum { usage, samples: 1, is_estimate: weight > 1.0 }));
+                estimates.push((Arc::clone(row), Sum { usage, samples: 1, is_estimate }));
             }
         }
         estimates

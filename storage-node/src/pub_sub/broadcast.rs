@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 
 use super::Channels;
 use super::send_queue::SendQueue;
-use crate::admission::pattern_pacer::StepCount;
+use crate::admission::pacer::StepCount;
 use crate::control::node_calls::NodeCall as _;
 use crate::router::Router;
 use crate::seams::runtime;

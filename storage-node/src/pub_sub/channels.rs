@@ -17,7 +17,7 @@ use state_machine::partition::execution::Subscribers;
 use super::pattern_index::{self, PatternIndex, REFERENCE_CHANNEL_BYTES, TooManyPatterns};
 use super::remote_subscribers::RemoteSubscribers;
 use super::subscriber_reports::{SubscriberReports, SubscriptionName};
-use crate::admission::pattern_pacer::{PatternPacer, StepCount};
+use crate::admission::pacer::{Pacer, StepCount};
 use crate::memory::SharedAllocation;
 use crate::observability::metrics::Registry;
 use crate::security::access::{AccessControl, Caller};
@@ -35,7 +35,7 @@ pub struct Channels {
     subscriptions: RwLock<[BTreeMap<String, SubscribersByName>; 3]>,
     /// By table, and then by user. It is locked after `subscriptions`.
     patterns: RwLock<BTreeMap<String, BTreeMap<String, PatternIndex>>>,
-    pacer: Arc<PatternPacer>,
+    pacer: Arc<Pacer>,
     /// The links from other nodes.
     links: Mutex<HashMap<u64, LinkPosition>>,
     pub reports: SubscriberReports,
@@ -89,7 +89,7 @@ pub struct Subscriber {
 }
 
 impl Channels {
-    pub fn new(access: Arc<AccessControl>, pacer: Arc<PatternPacer>, registry: &Registry) -> Arc<Self> {
+    pub fn new(access: Arc<AccessControl>, pacer: Arc<Pacer>, registry: &Registry) -> Arc<Self> {
         let disconnected = |reason: &str| -> Counter {
             let help = "Subscribers that were disconnected because they would have missed a message.";
             let name = "trilith_subscribers_disconnected_total";

@@ -14,7 +14,7 @@ use proto::v1::{Event, Failure};
 use tokio_util::sync::CancellationToken;
 
 use super::Channels;
-use crate::admission::pattern_pacer::StepCount;
+use crate::admission::pacer::StepCount;
 use crate::router::{Context, Router};
 use crate::seams::clock;
 use crate::watch::Subject;

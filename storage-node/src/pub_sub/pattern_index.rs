@@ -10,7 +10,7 @@ use bytes::Bytes;
 use commands::glob::{Pattern, literal_prefix};
 use state_machine::access::common_prefix;
 
-use crate::admission::pattern_pacer::StepCount;
+use crate::admission::pacer::StepCount;
 
 /// The most steps for a message to a channel of [`REFERENCE_CHANNEL_BYTES`]. Further patterns are rejected.
 const MAX_STEPS: usize = 64 << 10;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::pattern_index::PatternIndex;
 use super::subscriber_reports::{REPORT_INTERVAL, SubscriptionName};
-use crate::admission::pattern_pacer::StepCount;
+use crate::admission::pacer::StepCount;
 use crate::seams::clock;
 
 /// The subscribers of a node no longer count after this time without a report.

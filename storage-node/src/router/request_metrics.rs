@@ -48,6 +48,7 @@ pub(super) struct RequestMetrics {
     bytes: usize,
     /// The key of a random operation, if there are several.
     sampled_key: Option<Bytes>,
+    is_sampled: bool,
     began: Instant,
     /// The request waits for a deletion, so its time is no latency.
     waits: bool,
@@ -129,6 +130,7 @@ impl RequestMetrics {
             key: Bytes::new(),
             bytes: 0,
             sampled_key: None,
+            is_sampled: false,
             began: clock::now(),
             waits: false,
             commands: None,
@@ -185,7 +187,7 @@ impl RequestMetrics {
     }
 
     /// Records the result of a page.
-    pub fn end_page(self, page: &Result<QueryResponse, Failure>) {
+    pub fn end_page(mut self, page: &Result<QueryResponse, Failure>) {
         let took = self.began.elapsed();
         self.sample_operation(page.as_ref().map_or(0, Message::encoded_len), took, 0);
         self.finish(page.as_ref().err().map_or(OutcomeLabel::Done, failure_label), Attempts::default(), took);

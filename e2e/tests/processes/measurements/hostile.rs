@@ -1,4 +1,4 @@
-//! Opens 10,000 connections that never authenticate, while a user works.
+//! Opens many hostile connections, while a user works.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use anyhow::{Context as _, ensure};
 use e2e::cluster::security::Certificates;
 use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncWriteExt as _, copy, sink};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use trilith_client::{Options, PutOptions, Table};
@@ -24,6 +25,12 @@ const CONCURRENT_OPENS: usize = 64;
 /// A node may stop reading. Then the rest is not sent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 const MEASUREMENT_TIME: Duration = Duration::from_secs(4);
+
+const FLOOD_CONNECTIONS: usize = 400;
+/// The preface and empty settings, and an empty frame that servers must ignore.
+const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const UNKNOWN_FRAME: &[u8] = b"\0\0\0\x20\0\0\0\0\0";
+const MAX_LATENCY_IN_FLOOD: Duration = Duration::from_millis(500);
 
 const MAX_GROWTH_BYTES: u64 = 256 << 20;
 /// The attackers share the processors of this machine with the node.
@@ -58,6 +65,52 @@ async fn connections_before_login_disturb_no_user() -> anyhow::Result<()> {
     ensure!(growth <= MAX_GROWTH_BYTES, "the node grew by {} MiB", growth >> 20);
     limit::check("the p99 of the user", during, 3 * before + MAX_DELAY)?;
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
+async fn floods_of_cheap_input_with_much_work_stop_no_user() -> anyhow::Result<()> {
+    let scenario = Scenario::start("hostile floods")?;
+    crowds::raise_limit(&scenario)?;
+    let certificates = Certificates::create().await?;
+    let arguments = [certificates.arguments(), vec!["--worker-threads=1".to_owned()]].concat();
+    let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
+    let mut cluster = Cluster::form(options).await?;
+    let user = cluster.create_user("ann", &["--role", "writer"]).await?;
+    let table = cluster.client_with(user.options(&certificates.client_ca()))?.table("default");
+    let grpc = cluster.endpoint(0)?.parse()?;
+    for (name, address, greeting, input) in [
+        (
+            "metrics",
+            cluster.http_address(0)?,
+            &b""[..],
+            &b"GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n"[..],
+        ),
+        ("COMMAND", cluster.redis_address(0)?, b"", b"COMMAND\r\n"),
+        ("frames without a login", grpc, HTTP2_GREETING, UNKNOWN_FRAME),
+    ] {
+        if address == grpc {
+            cluster.set_security("required").await?;
+        }
+        let connections = open(address, FLOOD_CONNECTIONS, greeting).await?;
+        let (p99, ()) = p99_during(&table, flood(connections, input)).await?;
+        scenario.log(format_args!("the p99 beside {name} is {p99:.1?}"));
+        limit::check("the p99 of the user", p99, MAX_LATENCY_IN_FLOOD)?;
+    }
+    cluster.finish()
+}
+
+/// Repeats an input on all connections, and reads the responses.
+async fn flood(connections: Vec<TcpStream>, input: &[u8]) -> anyhow::Result<()> {
+    let mut tasks = JoinSet::new();
+    for connection in connections {
+        let (mut reader, mut writer) = connection.into_split();
+        let inputs = input.repeat(1_000);
+        tasks.spawn(async move { drop(copy(&mut reader, &mut sink()).await) });
+        tasks.spawn(async move { while writer.write_all(&inputs).await.is_ok() {} });
+    }
+    ensure!(timeout(MEASUREMENT_TIME, tasks.join_next()).await.is_err(), "the node has closed a connection");
+    Ok(())
 }
 
 /// Opens all connections, and keeps most of them busy. Meanwhile, another user logs in. Returns the

@@ -109,16 +109,18 @@ async fn top_hides_other_users_and_their_keys(
     let mut redis = redis::open(cluster.redis_address(0)?, Some(other)).await?;
     redis.run(&["CLIENT", "SETNAME", "secret-name"]).await?;
     // On a slow machine, the requests may have left the sample.
-    let top = until("both users are in the sample", async || {
+    let (top, all) = until("both users are in the sample", async || {
         redis.run(&["GET", "private/b"]).await?;
+        ensure!(client.table("default").get("denied").await.is_err(), "the user may read all keys");
         client.table("default").get("public/b").await?;
         let top = client.admin().top(TopRequest::default()).await?;
         let all = cluster.trilith_as_owner(&["top", "--limit=50"]).await?.success()?;
         let names = ["private/b", "public/b", "secret-name", &other.name, &user.name];
         ensure!(names.iter().all(|name| all.contains(name)), "the owner sees {all}");
-        Ok(top)
+        Ok((top, all))
     })
     .await?;
+    ensure!(!all.contains("denied"), "a user has added a key that it may not use: {all}");
     let users = |rows: &[TopRow]| rows.iter().map(|row| row.user.clone()).collect::<BTreeSet<_>>();
     let expected = BTreeSet::from([None, Some(user.name.clone())]);
     ensure!(users(&top.users) == expected && users(&top.clients) == expected, "{top:?}");

@@ -26,7 +26,7 @@ use crate::connections::{ClientConnection, Connections};
 
 /// After this many bytes, a connection lets its calls run, and counts the data that they have not read.
 const TURN_BYTES: usize = 64 << 10;
-/// It also lets them run after this many new ones.
+/// It also lets them run after this many new ones, without those that an overloaded node has rejected.
 /// Ten bytes can open a call, which takes kilobytes even if it is refused.
 const TURN_CALLS: usize = 32;
 /// The same if the client has not authenticated, or memory is scarce. So its calls stay near its allowance.
@@ -34,6 +34,10 @@ const CAUTIOUS_TURN_CALLS: usize = 4;
 /// After an overloaded node has rejected a call, the next ones are read after this time. They then share the
 /// system calls.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
+/// A connection without a user pauses after this many reads, for this long for each open connection. So all of
+/// them together get only a part of a thread. A login or a probe needs fewer reads.
+const READS_BEFORE_LOGIN: usize = 32;
+const PAUSE_BEFORE_LOGIN: Duration = Duration::from_micros(250);
 /// How far a cautious read goes past the current frame. The HTTP/2 library opens all calls in a read before it
 /// passes on the first.
 const CAUTIOUS_READ_BYTES: usize = 32;
@@ -54,8 +58,8 @@ pub struct GrpcConnection {
     pub memory: ConnectionMemory,
     /// Notified when a large request must wait for its turn.
     pub(super) has_waiting_request: Arc<Notify>,
-    /// Whether a call was rejected because of an overload, since the last pause.
-    has_rejected: Arc<AtomicBool>,
+    /// The calls that were rejected because of an overload, since the last read.
+    rejections: Arc<AtomicUsize>,
     /// Whether the HTTP/2 library may have opened calls that it has not passed on yet.
     has_unaccepted_calls: Arc<AtomicBool>,
     inboxes: Arc<Mutex<Vec<Weak<Mutex<Inbox>>>>>,
@@ -84,6 +88,9 @@ pub struct AdmittedStream {
     stream: ServerStream,
     pub(super) connection: GrpcConnection,
     has_written: bool,
+    /// Since the last pause.
+    has_rejected: bool,
+    reads_before_login: usize,
     all: Arc<Connections>,
     frames: Frames,
     turn: Turn,
@@ -138,7 +145,7 @@ impl GrpcConnection {
         Self {
             memory,
             has_waiting_request: Arc::default(),
-            has_rejected: Arc::default(),
+            rejections: Arc::default(),
             has_unaccepted_calls: Arc::default(),
             inboxes: Arc::default(),
             logins: Arc::default(),
@@ -161,7 +168,7 @@ impl GrpcConnection {
 
     /// Makes the connection pause once it has read all that has arrived.
     pub(super) fn record_rejection(&self) {
-        self.has_rejected.store(true, Ordering::Relaxed);
+        self.rejections.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn record_all_calls_accepted(&self) {
@@ -208,6 +215,8 @@ pub fn limit_connections(
                     stream,
                     connection,
                     has_written: false,
+                    has_rejected: false,
+                    reads_before_login: 0,
                     all,
                     frames,
                     turn: Turn::default(),
@@ -264,8 +273,15 @@ impl AsyncRead for AdmittedStream {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         let client = this.connection.memory.client();
-        let is_cautious = client.is_unauthenticated() || this.all.spare_bytes(client) < MAX_READ_CALL_BYTES;
+        let needs_login = client.is_unauthenticated();
+        let is_cautious = needs_login || this.all.spare_bytes(client) < MAX_READ_CALL_BYTES;
         let max_calls = if is_cautious { CAUTIOUS_TURN_CALLS } else { TURN_CALLS };
+        // A node that rejects more slowly than calls arrive would read each of them after its deadline.
+        if this.connection.rejections.load(Ordering::Relaxed) > 0 {
+            let rejections = this.connection.rejections.swap(0, Ordering::Relaxed);
+            this.turn.calls = this.turn.calls.saturating_sub(rejections);
+            this.has_rejected = true;
+        }
         if this.turn.bytes >= TURN_BYTES || this.turn.calls >= max_calls {
             ready!(this.poll_next_turn(context))?;
         }
@@ -280,10 +296,14 @@ impl AsyncRead for AdmittedStream {
         } else {
             Pin::new(&mut this.stream).poll_read(context, into)
         };
-        if polled.is_pending() && this.connection.has_rejected.swap(false, Ordering::Relaxed) {
+        if polled.is_pending() && std::mem::take(&mut this.has_rejected) {
             this.pause = Some(Box::pin(tokio::time::sleep(OVERLOAD_PAUSE)));
         }
         ready!(polled)?;
+        this.reads_before_login += usize::from(needs_login);
+        if needs_login && this.reads_before_login.is_multiple_of(READS_BEFORE_LOGIN) {
+            this.pause = Some(Box::pin(tokio::time::sleep(PAUSE_BEFORE_LOGIN * this.all.open() as u32)));
+        }
         let read = into.filled().get(before..).unwrap_or_default();
         this.turn.bytes += read.len();
         if let calls @ 1.. = this.frames.count_calls(read) {

@@ -39,7 +39,8 @@ impl Server {
         let health = Arc::new(Readiness::default());
         let shutdown = Shutdown::default();
         let access = AccessControl::new(SecurityMode::Open);
-        let router = router(Arc::clone(&health) as Arc<dyn Health>, Arc::new(Metrics::new()), &access);
+        let router =
+            router(Arc::clone(&health) as Arc<dyn Health>, Arc::new(Metrics::new()), Arc::default(), &access);
         let routers = Routers { admitted: router.clone().route("/more", get(livez)), probes: router };
         let connections = Connections::new(3, 1 << 20);
         let allowed = AllowedHosts::parse(&["kv.example.com".to_owned()]).unwrap();

@@ -227,6 +227,7 @@ impl Drop for Registration {
 /// CLIENT LIST [TYPE type | ID id ...], with the connections of this node first. Nodes that do not respond
 /// are omitted. Only administrators see the connections of other users.
 pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+    server.operations.node().pacer.wait_for_turn().await;
     let caller = server.operations.caller();
     let is_admin = server.permits(Action::Administer);
     let user = (!is_admin).then(|| caller.user_name().to_owned());

@@ -168,6 +168,14 @@ impl CommandEntry {
 }
 
 impl ConnectionCommand {
+    /// Whether a few bytes of it can ask for a long description of the node or the cluster.
+    pub fn is_report(self) -> bool {
+        matches!(
+            self,
+            Self::Cluster | Self::Command | Self::Config | Self::Info | Self::Latency | Self::SlowLog
+        )
+    }
+
     /// Whether a client can use it before it has authenticated.
     pub fn is_allowed_without_access(self) -> bool {
         matches!(self, C::Auth | C::Hello | C::Quit | C::Reset)

@@ -88,7 +88,7 @@ async fn get(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError
         ("slowlog-max-len", MAX_RECENT.to_string()),
         ("timeout", config.connection_idle_timeout.as_secs().to_string()),
     ];
-    let pacer = &server.operations.node().pattern_pacer;
+    let pacer = &server.operations.node().pacer;
     let mut names = BTreeSet::new();
     for pattern in words.iter().skip(2) {
         let pattern = glob::Pattern::parse(pattern.to_ascii_lowercase().into())?;

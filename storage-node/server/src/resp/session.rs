@@ -273,6 +273,9 @@ impl Session {
         words: &[Bytes],
     ) -> Result<Option<Reply>, CommandError> {
         let server = &self.server;
+        if verb.is_report() {
+            server.operations.node().pacer.wait_for_turn().await;
+        }
         let reply = match verb {
             ConnectionCommand::Ping if self.is_limited_to_subscriptions() => {
                 server_commands::ping(words)?;

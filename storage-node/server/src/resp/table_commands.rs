@@ -81,7 +81,7 @@ fn scanned_prefix(server: &RespServer, pattern: &Pattern) -> Bytes {
 async fn matching_keys(server: &RespServer, pattern: &Pattern, keys: Vec<Bytes>) -> Vec<Bytes> {
     let mut found = Vec::new();
     for key in keys.into_iter().map(redis_key) {
-        if server.operations.node().pattern_pacer.matches(pattern, &key).await {
+        if server.operations.node().pacer.matches(pattern, &key).await {
             found.push(key);
         }
     }

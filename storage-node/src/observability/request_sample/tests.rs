@@ -66,6 +66,7 @@ async fn requests_leave_the_sample_and_quiet_ones_are_all_kept() {
         sample.begin_second();
     }
     sample.record(SMALL, || row("bob", "only"));
+    sample.record(TopUsage { calls: 1_000.0, ..SMALL }, || row("bob", "one of a batch"));
     let keys: Vec<_> = sample.top("", 10).keys.into_iter().filter_map(|row| row.key).collect();
     assert_eq!(keys, ["only"]);
 }

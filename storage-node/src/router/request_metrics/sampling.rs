@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use proto::Right;
 use proto::internal::PartitionResponse;
 use proto::v1::{TopRow, TopUsage};
 
 use super::{RedisCommand, RequestMetrics, random_position};
 use crate::observability::request_sample::MAX_KEY_BYTES;
+use crate::security::access::Action;
 
 impl RequestMetrics {
-    pub(super) fn sample(&self, outcome: &PartitionResponse, took: Duration) {
+    pub(super) fn sample(&mut self, outcome: &PartitionResponse, took: Duration) {
+        self.is_sampled = true;
         let Some((commands, response)) = self.commands.as_ref().zip(outcome.execute()) else {
-            let took = if self.waits { Duration::ZERO } else { took };
             return self.sample_operation(outcome.encoded_len(), took, outcome.execution_us);
         };
         if response.blocked.is_some() {
@@ -27,7 +29,7 @@ impl RequestMetrics {
         let usage = TopUsage {
             calls: count as f64,
             bytes: bytes as f64,
-            seconds: took.as_secs_f64(),
+            seconds: took.as_secs_f64() * count as f64,
             execution_seconds: 0.0,
         };
         requests.record(usage, || self.describe(commands.at(position)));
@@ -38,11 +40,13 @@ impl RequestMetrics {
         }
     }
 
-    pub(super) fn sample_operation(&self, response_bytes: usize, took: Duration, execution_us: u32) {
+    pub(super) fn sample_operation(&mut self, response_bytes: usize, took: Duration, execution_us: u32) {
+        self.is_sampled = true;
+        let calls = self.parts.len().max(1) as f64;
         let usage = TopUsage {
-            calls: self.parts.len().max(1) as f64,
+            calls,
             bytes: (self.bytes + response_bytes) as f64,
-            seconds: took.as_secs_f64(),
+            seconds: if self.waits { 0.0 } else { took.as_secs_f64() * calls },
             execution_seconds: f64::from(execution_us) / 1e6,
         };
         // A Redis command gets here if it has failed.
@@ -52,14 +56,28 @@ impl RequestMetrics {
 
     fn describe(&self, command: Option<RedisCommand<'_>>) -> TopRow {
         let key = command.map_or(&**self.sampled_key.as_ref().unwrap_or(&self.key), |command| command.key);
+        let table = self.table.name();
+        // A denied request could forge a hot key, or probe whether a key is in the lists of others.
+        let policy = self.router.access().policy();
+        let may = |right| policy.check(&self.caller, Action::Keys { table, prefix: key, right }).is_ok();
+        let has_key = !key.is_empty() && (may(Right::Read) || may(Right::Write));
         TopRow {
-            table: self.table.name().to_owned(),
+            table: table.to_owned(),
             // The key is a part of the request, which must not stay in memory.
-            key: (!key.is_empty()).then(|| Bytes::copy_from_slice(&key[..key.len().min(MAX_KEY_BYTES)])),
+            key: has_key.then(|| Bytes::copy_from_slice(&key[..key.len().min(MAX_KEY_BYTES)])),
             operation: command
                 .map_or_else(|| self.kind.label().to_owned(), |command| command.name.to_uppercase()),
             script: command.map_or_default(|command| command.script.to_owned()),
             ..self.client.clone().unwrap_or_default().describe(self.protocol, &self.caller)
+        }
+    }
+}
+
+/// A client that gives up has caused load too.
+impl Drop for RequestMetrics {
+    fn drop(&mut self) {
+        if !self.is_sampled {
+            self.sample_operation(0, self.began.elapsed(), 0);
         }
     }
 }

@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
 use proto::internal::{ListSubscriptionsRequest, PubSubChannel};
 use proto::{Right, failure};
-use storage_node::admission::pattern_pacer::StepCount;
+use storage_node::admission::pacer::StepCount;
 use storage_node::security::access::Action;
 
 use super::Session;

@@ -17,7 +17,7 @@ use placement::empty_key::stored_key;
 use proto::internal::SubscriptionKind;
 use proto::v1::Interest;
 use proto::v1::interest::Which;
-use storage_node::admission::pattern_pacer::StepCount;
+use storage_node::admission::pacer::StepCount;
 use storage_node::pub_sub::Message;
 
 use crate::resp::databases;

@@ -11,7 +11,7 @@ use proto::v1::Failure;
 use proto::{Right, failure};
 use state_machine::meta::MapCache;
 use state_machine::partition::history::configured_retention;
-use storage_node::admission::pattern_pacer::{StepCount, TIME_SLICE_STEPS};
+use storage_node::admission::pacer::{StepCount, TIME_SLICE_STEPS};
 use storage_node::security::access::Action;
 use tokio::sync::watch;
 
@@ -95,7 +95,7 @@ impl Notifier {
         self.watches.rotate_left(ready + 1);
         let key = self.watches.last().and_then(|(_, watch)| watch.next_key());
         let steps = key.map_or(0, |key| self.subscriptions.steps(key));
-        self.server.operations.node().pattern_pacer.admit(steps).await;
+        self.server.operations.node().pacer.admit(steps).await;
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use placement::{BucketCount, Slot};
 use proto::internal::KeyAccess;
 use proto::v1::Event;
 use proto::v1::event::Kind;
-use storage_node::admission::pattern_pacer::StepCount;
+use storage_node::admission::pacer::StepCount;
 use storage_node::seams::runtime;
 use storage_node::watch::Subject;
 use storage_node::watch::shared::Consumer;

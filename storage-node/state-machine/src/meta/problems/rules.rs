@@ -159,7 +159,7 @@ pub const RULES: [Rule; 32] = [
         severities: &[(5 * SECOND, Severity::Info)],
         one: "one key has over a third of the calls on NAME, and a split cannot spread them",
         several: "tables have a key with over a third of their calls, and splits cannot spread them",
-        advice: "`trilith top` names the key. Cache it in the clients, or divide it into several.",
+        advice: "`trilith top` names the key. Cache its reads, or divide it into several keys.",
     },
     Rule {
         kind: Kind::StorageQuotaExceeded,

@@ -1,4 +1,5 @@
-//! Matches glob patterns on the threads of the runtime, without delaying other tasks.
+//! Paces the long work that clients cause on the threads of the runtime: glob patterns, and reports such as the
+//! metrics. Heartbeats and probes would otherwise wait for it once for each connection.
 //!
 //! The steps of a match count towards the budget that tokio gives a task. So a task yields after a time slice,
 //! however its work is divided into keys, patterns and commands.
@@ -14,11 +15,10 @@ pub const TIME_SLICE_STEPS: usize = 32 << 10;
 /// The budget of a task has 128 units.
 const STEPS_PER_BUDGET_UNIT: usize = TIME_SLICE_STEPS / 128;
 
-/// Paces the matches of a node.
+/// Paces the long work of a node.
 #[derive(Debug, Default)]
-pub struct PatternPacer {
-    /// Work that exceeds a time slice waits here, and not in the queues of the runtime. So other tasks do not
-    /// wait for it once for each connection.
+pub struct Pacer {
+    /// Work that exceeds a time slice waits here, and not in the queues of the runtime.
     turn: Mutex<()>,
 }
 
@@ -27,7 +27,7 @@ pub struct PatternPacer {
 #[must_use = "the steps must be charged"]
 pub struct StepCount(pub usize);
 
-impl PatternPacer {
+impl Pacer {
     /// Whether a text matches.
     pub async fn matches(&self, pattern: &Pattern, text: &[u8]) -> bool {
         self.admit(pattern.steps(text.len())).await;
@@ -40,9 +40,14 @@ impl PatternPacer {
     /// Waits until this many steps may run without a pause. Cancel safe.
     pub async fn admit(&self, steps: usize) {
         if steps > TIME_SLICE_STEPS {
-            let _turn = self.turn.lock().await;
-            tokio::task::yield_now().await;
+            self.wait_for_turn().await;
         }
+    }
+
+    /// Call this before work that may exceed a time slice. Cancel safe.
+    pub async fn wait_for_turn(&self) {
+        let _turn = self.turn.lock().await;
+        tokio::task::yield_now().await;
     }
 }
 
@@ -66,21 +71,45 @@ impl StepCount {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures::FutureExt as _;
 
     use super::*;
 
     #[tokio::test]
     async fn many_short_matches_yield() {
-        let pacer = PatternPacer::default();
+        let pacer = Pacer::default();
         let pattern = Pattern::parse("*a*".into()).unwrap();
         let ready = (0..1000).map_while(|_| pacer.matches(&pattern, &[0; 1000]).now_or_never()).count();
         assert!((1..=TIME_SLICE_STEPS / 1000).contains(&ready), "{ready}");
     }
 
     #[tokio::test]
+    async fn another_task_runs_between_the_turns_of_many_connections() {
+        let pacer = Arc::new(Pacer::default());
+        let turns = Arc::new(AtomicUsize::new(0));
+        for _ in 0..400 {
+            let pacer = Arc::clone(&pacer);
+            let turns = Arc::clone(&turns);
+            tokio::spawn(async move {
+                pacer.wait_for_turn().await;
+                turns.fetch_add(1, Ordering::Relaxed);
+            });
+        }
+        let mut before = 0;
+        while before < 400 {
+            tokio::task::yield_now().await;
+            let now = turns.load(Ordering::Relaxed);
+            assert!(now <= before + 2, "{before}, then {now}");
+            before = now;
+        }
+    }
+
+    #[tokio::test]
     async fn only_long_matches_wait_for_their_turn() {
-        let pacer = PatternPacer::default();
+        let pacer = Pacer::default();
         let pattern = Pattern::parse("*[0123456789]*".into()).unwrap();
         let _turn = pacer.turn.lock().await;
         assert_eq!(pacer.matches(&pattern, &[b'1'; 4000]).now_or_never(), None);
