@@ -19,6 +19,7 @@ use storage_node::control::identity;
 use storage_node::control::node_settings::StartupSettings;
 use storage_node::node::{Environment, Node};
 use storage_node::observability::logging;
+use storage_node::observability::metrics::process;
 use storage_node::seams::network::Acceptor;
 use storage_node::seams::{clock, threads};
 use tokio::net::UnixListener;
@@ -33,7 +34,10 @@ mod console;
 const FENCED_VARIABLE: &str = "TRILITH_FENCED";
 /// A worker can hold the largest value twice before it knows its size, and no pool counts that.
 const MEMORY_BYTES_PER_WORKER: usize = 64 << 20;
-const PURGE_INTERVAL: Duration = Duration::from_secs(10);
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CHECKS_PER_PURGE: u64 = 200;
+/// With less free memory, each check purges. A large evaluation and the copies of its entry need this much.
+const HEADROOM_BYTES: usize = 160 << 20;
 
 fn main() -> ExitCode {
     match start() {
@@ -63,7 +67,8 @@ fn start() -> anyhow::Result<()> {
         identity::check_before_creation(&config.data)?;
     }
     allocator::adapt_to_limit(config.memory);
-    threads::spawn("allocator", purge_regularly).context("cannot start a thread")?;
+    let limit = config.memory;
+    threads::spawn("allocator", move || purge_regularly(limit)).context("cannot start a thread")?;
     let levels =
         logging::start(&logging::Logging { format: config.log_format, filter: config.log_level.clone() })?;
     if let Some(error) = cluster_settings_error {
@@ -92,10 +97,15 @@ fn default_worker_threads(cores: usize, memory_bytes: Option<usize>) -> usize {
     memory_bytes.map_or(cores, |bytes| (bytes / MEMORY_BYTES_PER_WORKER).clamp(1, cores))
 }
 
-fn purge_regularly() {
-    loop {
-        std::thread::sleep(PURGE_INTERVAL);
-        allocator::purge();
+fn purge_regularly(limit: Option<usize>) {
+    // With a lower limit, full caches would leave no headroom.
+    let threshold =
+        limit.filter(|limit| *limit >= 3 * HEADROOM_BYTES).map(|limit| (limit - HEADROOM_BYTES) as u64);
+    for check in 1..=u64::MAX {
+        std::thread::sleep(MEMORY_CHECK_INTERVAL);
+        if check % CHECKS_PER_PURGE == 0 || threshold.is_some() && process::anonymous_bytes() > threshold {
+            allocator::purge();
+        }
     }
 }
 

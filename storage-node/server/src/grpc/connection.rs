@@ -277,11 +277,9 @@ impl AsyncRead for AdmittedStream {
         let is_cautious = needs_login || this.all.spare_bytes(client) < MAX_READ_CALL_BYTES;
         let max_calls = if is_cautious { CAUTIOUS_TURN_CALLS } else { TURN_CALLS };
         // A node that rejects more slowly than calls arrive would read each of them after its deadline.
-        if this.connection.rejections.load(Ordering::Relaxed) > 0 {
-            let rejections = this.connection.rejections.swap(0, Ordering::Relaxed);
-            this.turn.calls = this.turn.calls.saturating_sub(rejections);
-            this.has_rejected = true;
-        }
+        let rejections = this.connection.rejections.swap(0, Ordering::Relaxed);
+        this.turn.calls = this.turn.calls.saturating_sub(rejections);
+        this.has_rejected |= rejections > 0;
         if this.turn.bytes >= TURN_BYTES || this.turn.calls >= max_calls {
             ready!(this.poll_next_turn(context))?;
         }

@@ -129,6 +129,11 @@ pub fn resident_bytes() -> Option<u64> {
     status_bytes("VmRSS:")
 }
 
+/// The resident memory without mapped files, which the kernel can free. Only available on Linux.
+pub fn anonymous_bytes() -> Option<u64> {
+    status_bytes("RssAnon:")
+}
+
 /// The largest resident memory that the process has had. Only available on Linux.
 pub fn peak_resident_bytes() -> Option<u64> {
     status_bytes("VmHWM:")
