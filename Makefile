@@ -141,7 +141,6 @@ checks: prerequisites ## Run the part of `make verify` that compiles nothing
 	@cargo fmt --all --check
 	@cargo fmt --manifest-path e2e/models/Cargo.toml --check
 	@scripts/deny.sh
-	@scripts/modules.sh
 	@scripts/snippets.sh
 	@scripts/words.sh
 	@scripts/links.sh

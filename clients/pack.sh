@@ -8,7 +8,7 @@
 #     trilith-npm-VERSION.tgz                                    TypeScript
 #     trilith-client-VERSION.jar, .pom, -sources.jar             Java
 #     trilith-go-VERSION.zip                                     Go: a folder for GOPROXY=file://FOLDER
-#     trilith-{client,proto,placement}-VERSION.crate             Rust
+#     trilith-{client,proto,keys}-VERSION.crate                  Rust
 #
 # npm accepts a trusted publisher only if the package names its repository. SOURCE_URL is that address.
 set -euo pipefail
@@ -59,7 +59,7 @@ pack_go() {
 # e2e/release/check.sh builds the crates.
 pack_rust() {
     cargo package --locked --no-verify --allow-dirty --target-dir "$work/rust" \
-        --package trilith-placement --package trilith-proto --package trilith-client
+        --package trilith-keys --package trilith-proto --package trilith-client
     cp "$work/rust/package"/*.crate "$out"
 }
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the dependencies of this workspace against deny.toml: duplicates, licences and sources.
 # Also checks that tests do not compile dependencies of the programs again with other features, and that
-# the state machine is pure.
+# the state machines are pure.
 #
 #     scripts/deny.sh [advisories]     with the argument, it only checks for advisories and yanked crates
 set -euo pipefail
@@ -21,14 +21,15 @@ twice=$({
 } | sort --unique | comm -23 - <(features --edges normal,build,dev --workspace))
 if [ -n "$twice" ]; then
     printf 'These dependencies would be compiled twice, because tests enable more of their features. Add the features in Cargo.toml
-or storage-node/server/Cargo.toml; `cargo tree --edges features --invert NAME` shows them.\n%s\n' "$twice" >&2
+or storage-node/node/Cargo.toml; `cargo tree --edges features --invert NAME` shows them.\n%s\n' "$twice" >&2
     exit 1
 fi
 
-# All replicas must apply an entry with the same result, so the state machine has no access to I/O.
-impure=$(features --edges normal --package trilith-state-machine | grep -E '^(openraft|rocksdb|tokio|tonic) ' || true)
+# All replicas must apply an entry with the same result, so the state machines have no access to I/O.
+# The crate meta depends on all other pure crates.
+impure=$(features --edges normal --package trilith-meta | grep -E '^(openraft|rocksdb|tokio|tonic) ' || true)
 if [ -n "$impure" ]; then
-    printf 'The crate state-machine must not depend on these, not even indirectly:\n%s\n' "$impure" >&2
+    printf 'The crates meta, state-machine and planner must not depend on these, not even indirectly:\n%s\n' "$impure" >&2
     exit 1
 fi
 

@@ -69,6 +69,6 @@ fi
 
 # The scenario reads the supported cluster version from the source file.
 rm -rf "$out/charts" "$out/storage-node"
-git archive "$commit" charts/trilith storage-node/src/control.rs | tar -x -C "$out"
+git archive "$commit" charts/trilith storage-node/control/src/lib.rs | tar -x -C "$out"
 echo "$commit" >"$out/commit"
 echo "$out"

@@ -72,7 +72,7 @@ mkdir "$work/$name"
 for program in trilith trilith-node; do
     strip --strip-debug -o "$work/$name/$program" "$built/$program"
 done
-cp LICENSE-APACHE LICENSE-MIT storage-node/packaging/trilith.service storage-node/packaging/trilith.yaml "$work/$name"
+cp LICENSE-APACHE LICENSE-MIT storage-node/node/packaging/trilith.service storage-node/node/packaging/trilith.yaml "$work/$name"
 tar -C "$work" --owner=0 --group=0 -czf "dist/$name.tar.gz" "$name"
 
 for image in "${programs[@]}"; do

@@ -15,7 +15,7 @@ expect() {
     [ "$found" = "$version" ] || problems+=("$1 has the version ${found:-(none)}, but the workspace has $version.")
 }
 
-expect Cargo.toml 'placement = .* version = "'
+expect Cargo.toml 'keys = .* version = "'
 expect Cargo.toml 'proto = .* version = "'
 expect CHANGELOG.md '## '
 expect Dockerfile 'ARG VERSION='

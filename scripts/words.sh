@@ -30,7 +30,7 @@ farewell=final response
 shares? of (a|the) batch=sub-batch: a share is a part of a capacity'
 
 # Not checked: other authors, and generated files.
-others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!e2e/fixtures/releases' ':!scripts/words.sh')
+others=(':!*.lock' ':!*-lock.json' ':!proto/*/src/generated/*' ':!e2e/fixtures/releases' ':!scripts/words.sh')
 
 { git grep -InowiE "$(cut -d = -f 1 <<<"$WORDS" | paste -sd '|')" -- . "${others[@]}" || [ $? -eq 1 ]; } |
     awk -F: '

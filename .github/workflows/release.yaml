@@ -204,4 +204,4 @@ jobs:
           CARGO_REGISTRY_TOKEN: ${{ steps.login.outputs.token }}
         run: |
           cargo publish --locked --no-verify \
-            --package trilith-placement --package trilith-proto --package trilith-client
+            --package trilith-keys --package trilith-proto --package trilith-client

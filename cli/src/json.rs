@@ -8,7 +8,7 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
 use bytes::Bytes;
-use proto::json::is_too_deep;
+use internal::json::is_too_deep;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use trilith_client::{ContentKind, Item};

@@ -6,11 +6,11 @@
 # The URLs name the same empty database, on different nodes if there are several. Producers use the first
 # one. Workers, or a second server of the application, use the second one.
 #
-# `asynq-kills` and `bullmq-kills` also take a number of jobs: see e2e/tests/processes/redis_jobs.rs.
-# The names with `-outages` take one URL and a role: see e2e/tests/processes/redis_outages.rs.
-# `bullmq-migration` takes a server, a role and a file: see e2e/tests/processes/redis_migration.rs.
+# `asynq-kills` and `bullmq-kills` also take a number of jobs: see e2e/harness/tests/processes/redis_jobs.rs.
+# The names with `-outages` take one URL and a role: see e2e/harness/tests/processes/redis_outages.rs.
+# `bullmq-migration` takes a server, a role and a file: see e2e/harness/tests/processes/redis_migration.rs.
 # `centrifuge`, `dramatiq`, `redisson`, `rueidis` and `rueidislock` print `ready for the failover` during their
-# load, and continue it until their input ends: see e2e/tests/processes/redis_clients/failover.rs.
+# load, and continue it until their input ends: see e2e/harness/tests/processes/redis_clients/failover.rs.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

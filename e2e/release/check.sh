@@ -190,7 +190,7 @@ debug = false
 
 [patch.crates-io]
 TOML
-    for crate in trilith-{client,proto,placement}; do
+    for crate in trilith-{client,proto,keys}; do
         tar -xzf "$dist/$crate-$version.crate"
         has_licences ls "$crate-$version"
         echo "$crate = { path = \"$crate-$version\" }" >>Cargo.toml

@@ -22,6 +22,6 @@ npm ci --no-audit --no-fund --loglevel=error >/dev/null || skip "npm cannot down
 npm run --silent build
 # Vite may leave index.html unchanged, but its time must be newer than the sources.
 touch "$built"
-# After the first build, Cargo must run storage-node/server/build.rs again. CI builds the console
+# After the first build, Cargo must run storage-node/node/build.rs again. CI builds the console
 # before it runs Cargo, so it does not need this.
 [ -z "$first" ] || [ "${CI:-}" = true ] || touch dist/.gitignore

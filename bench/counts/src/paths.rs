@@ -5,36 +5,36 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use commands::reply::{Reply, Version};
 use futures::{FutureExt as _, StreamExt as _};
+use internal::message::Body;
+use internal::meta_result::Outcome;
+use internal::{
+    CreateTable, Frame, InitCluster, Message, MetaCommand, NodeList, ScanPageRequest, meta_command,
+};
+use json::filter::Filter;
+use json::projection::Projection;
+use meta::map_cache::apply_changes;
+use meta::{MapCache, MetaState};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::raft::AppendEntriesRequest;
+use peer_network::send_queue::{QueueLimits, SendQueue};
+use peer_network::wire;
 use placement::{Bucket, BucketCount, BucketRange, PartitionId, Revision, TableId, TableName};
 use prost::Message as _;
-use proto::internal::message::Body;
-use proto::internal::meta_result::Outcome;
-use proto::internal::{
-    CreateTable, Frame, InitCluster, Message, MetaCommand, NodeList, ScanPageRequest, meta_command,
-};
 use proto::v1::{Addresses, ContentKind, IndexSettings, NodeEntry, PutRequest};
+use raft_log::entry::{decode_entry, encode_entry};
+use raft_log::type_config::{Entry, EntryData, LogId, Vote, position_of};
+use redis_commands::reply::{Reply, Version};
 use server::resp::parse::Parser;
 use state_machine::engine::{Change, StateEngine};
 use state_machine::index::Definition;
 use state_machine::index::extract::extract;
 use state_machine::item::StoredItem;
-use state_machine::json::filter::Filter;
-use state_machine::json::projection::Projection;
 use state_machine::memory::MemoryState;
-use state_machine::meta::map_cache::apply_changes;
-use state_machine::meta::{MapCache, MetaState};
 use state_machine::partition::execution::{Evaluator, WriteRequest};
 use state_machine::partition::read::{Clocks, read_key, scan_page};
 use state_machine::partition::{Descriptor, PartitionState};
-use storage_node::raft::entry::{decode_entry, encode_entry};
-use storage_node::raft::network::send_queue::{QueueLimits, SendQueue};
-use storage_node::raft::network::wire;
-use storage_node::raft::type_config::{Entry, EntryData, LogId, Vote, position_of};
 
 /// The number of counted operations per path.
 pub const OPERATIONS: u64 = 1000;
@@ -98,7 +98,7 @@ fn redis_request() {
     each(|at| {
         buffer.extend_from_slice(requests[at].as_bytes());
         let words = parser.next(&mut buffer).expect("the request is valid").expect("the request is complete");
-        let command = commands::find(&words[0]).expect("SET is a command");
+        let command = redis_commands::find(&words[0]).expect("SET is a command");
         command.check_arity(&words).expect("the arguments are valid");
         black_box(command.keys.of(&words).next());
     });

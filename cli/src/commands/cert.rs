@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
+use internal::PEER_NAME;
 use issuer::{Identity, Subject};
 use jiff::Timestamp;
-use proto::PEER_NAME;
 
 use crate::atomic_file;
 use crate::exit::Exit;

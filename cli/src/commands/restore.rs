@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
+use internal::restore::{format_time, table_summary};
 use placement::after_prefix;
-use proto::restore::{format_time, table_summary};
 use proto::v1::{
     DescribeTableRequest, RestoreClusterRequest, RestoreProgress, RestoreTableRequest, TableRestore,
 };

@@ -3,8 +3,8 @@
 //! The parts of a key follow each other. Their elements are those of the command IMPORTPART.
 
 use bytes::Bytes;
-use commands::Kind;
-pub use commands::rdb::Element;
+use redis_commands::Kind;
+pub use redis_commands::rdb::Element;
 use trilith_client::ContentKind;
 
 use super::FileItem;

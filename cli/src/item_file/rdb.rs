@@ -5,16 +5,16 @@
 //! key     record … (its expiry, the number of the database) │ type u8 │ key │ value
 //! ```
 //!
-//! `commands::rdb` has the values. `dump` reads a single one that a running server sends.
+//! `redis_commands::rdb` has the values. `dump` reads a single one that a running server sends.
 
 use std::io::{self, BufRead};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use commands::rdb::{
+use placement::empty_key::stored_key;
+use redis_commands::rdb::{
     ElementReader, Part, RdbInput, STRING, collection_encoding, invalid, record_layout, value_layout,
 };
-use placement::empty_key::stored_key;
 
 use self::collection::CollectionReader;
 pub use self::dump::DumpReader;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use placement::Slot;
+use keys::Slot;
 use proto::v1::Item;
 use proto::v1::event::Kind;
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use placement::{BucketCount, NodeId};
+use keys::{BucketCount, NodeId};
 use proto::v1::{MapResponse, NodeState, NotLeader, PartitionEntry, WrongEpoch};
 
 /// The address of a node, as `host:port` or a URL.
@@ -73,7 +73,7 @@ impl RouteMap {
 
     /// The partition of a key, if it is known.
     pub(crate) fn partition_of(&self, table: &str, key: &[u8]) -> Option<u64> {
-        let name = if table.is_empty() { placement::TableName::DEFAULT } else { table };
+        let name = if table.is_empty() { keys::TableName::DEFAULT } else { table };
         let table = self.tables.get(name)?;
         let bucket = table.buckets.bucket_of_key(key);
         *table.owners.get(usize::from(bucket.0))?

@@ -100,7 +100,7 @@ impl Table {
 
     /// A request that changes nothing.
     fn alteration(&self) -> AlterTableRequest {
-        let name = if self.name().is_empty() { placement::TableName::DEFAULT } else { self.name() };
+        let name = if self.name().is_empty() { keys::TableName::DEFAULT } else { self.name() };
         AlterTableRequest { name: name.to_owned(), ..AlterTableRequest::default() }
     }
 }

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
+use internal::TypedOperation;
 use parking_lot::Mutex;
+use proto::OperationKind;
 use proto::v1::error_detail::Detail;
 use proto::v1::kv_server::{Kv, KvServer};
 use proto::v1::{self, Failure, NotLeader, Reason, ScanResponse, StreamResponse};
-use proto::{OperationKind, TypedOperation};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::{TcpListenerStream, WatchStream};
 use tonic::{Request, Response, Status, Streaming};

@@ -1,4 +1,4 @@
-// Runs jobs with BullMQ while nodes are killed: see e2e/tests/processes/redis_jobs.rs.
+// Runs jobs with BullMQ while nodes are killed: see e2e/harness/tests/processes/redis_jobs.rs.
 
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Queue, Worker } = require("bullmq");

@@ -1,4 +1,4 @@
-// An application with jobs in database 0 and sessions in database 1: see e2e/tests/processes/redis_migration.rs.
+// An application with jobs in database 0 and sessions in database 1: see e2e/harness/tests/processes/redis_migration.rs.
 // `serve` adds jobs faster than it runs them, until its input ends. `drain` runs the rest.
 
 const { appendFileSync } = require("node:fs");

@@ -1,4 +1,4 @@
-// A producer or worker of BullMQ: see e2e/tests/processes/redis_outages.rs.
+// A producer or worker of BullMQ: see e2e/harness/tests/processes/redis_outages.rs.
 
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Queue, Worker } = require("bullmq");

@@ -1,4 +1,4 @@
-# A producer or worker of Sidekiq: see e2e/tests/processes/redis_outages.rs.
+# A producer or worker of Sidekiq: see e2e/harness/tests/processes/redis_outages.rs.
 
 require "sidekiq"
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use backup_store::{Catalog, Store};
 use bytes::{BufMut as _, Bytes};
 use futures::executor::block_on;
+use internal::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use placement::ClusterId;
 use prost::Message as _;
-use proto::internal::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
 
 const HEADER: [u8; 26] = *b"TRILITHB\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use storage_node::security::tls::certificates::{load_for_clients, load_for_peers};
+use runtime::security::tls::certificates::{load_for_clients, load_for_peers};
 
 /// The key of the certificate in the seeds. Nothing else uses it.
 const KEY: &str = "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgnVSoh0jtkMp2Dtr/hH2z5gLq2ZXUtbQQqlirRcKN/cqhRANCAATOFFAg8LKlUsIVjcKhx5Mks2yz/qAAWG5zwrKLFKApeSffapqsgdnsU/qelXARqEMBhrinwBTWZ995flu+yPOR";

@@ -2,11 +2,11 @@
 //! panic, even with a valid checksum. Valid ones must be decoded correctly.
 
 use bytes::Bytes;
+use internal::IndexPosition;
 use placement::{Bucket, BucketCount, BucketRange, ClusterId, TableId};
-use proto::internal::IndexPosition;
 use proto::v1::{QueryRequest, ScanRequest};
+use router::cursor::{self, CursorPosition};
 use state_machine::watch::resume_token::{self, RangePosition};
-use storage_node::router::cursor::{self, CursorPosition};
 
 type Input<'a> = (u32, bool, &'a [u8], &'a [u8], &'a [u8], [u64; 4]);
 

@@ -5,17 +5,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use internal::AppendRequest;
 use openraft::EntryPayload;
 use placement::{Bucket, BucketCount, BucketRange, PartitionId, TableId};
 use prost::Message as _;
-use proto::internal::AppendRequest;
+use raft_log::entry::decode_entry;
+use raft_log::type_config::Entry;
 use state_machine::LogPosition;
 use state_machine::engine::{StateEngine, StateView};
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
 use state_machine::partition::{CommandResult, Descriptor, PartitionState};
-use storage_node::raft::entry::decode_entry;
-use storage_node::raft::type_config::Entry;
 
 const GROUP: PartitionId = PartitionId(1);
 

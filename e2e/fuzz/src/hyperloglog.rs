@@ -1,7 +1,7 @@
 //! Any registers of a `HyperLogLog`. Invalid ones stay unchanged, and valid ones keep their count when they are merged.
 
-use commands::Reply;
-use commands::memory::MemoryStore;
+use redis_commands::Reply;
+use redis_commands::memory::MemoryStore;
 
 const DENSE_BYTES: usize = 12_288;
 

@@ -2,15 +2,15 @@
 //! must be valid JSON. Values that the parser accepts must also be valid JSON for `serde_json`.
 //! Indexed values must be separable from the key that follows them.
 
+use json::filter::Filter;
+use json::json_patch::JsonPatch;
+use json::merge_patch::merge;
+use json::projection::Projection;
+use json::text::Json;
 use proto::v1::{IndexSettings, IndexType};
 use state_machine::index::definition::Definition;
 use state_machine::index::extract::{MAX_VALUES, extract};
 use state_machine::index::value::length_in;
-use state_machine::json::filter::Filter;
-use state_machine::json::json_patch::JsonPatch;
-use state_machine::json::merge_patch::merge;
-use state_machine::json::projection::Projection;
-use state_machine::json::text::Json;
 
 const MAX_BYTES: usize = 1 << 16;
 

@@ -14,6 +14,8 @@ use bytes::{Bytes, BytesMut};
 use cli::contexts::Contexts;
 use proto::v1::credential::Kind;
 use proto::v1::{Credential, Failure, User};
+use runtime::observability::Protocol;
+use runtime::security::access::{AccessControl, Caller};
 use server::basic_authentication;
 use server::connections::ClientConnection;
 use server::http::session;
@@ -21,8 +23,6 @@ use server::resp::parse::Parser;
 use server::text::command::{Command, Secret};
 use server::text::line::{Event, LineReader, escape};
 use state_machine::access::{AccessPolicy, SecurityMode};
-use storage_node::observability::Protocol;
-use storage_node::security::access::{AccessControl, Caller};
 
 const NAME: &str = "ann";
 const SECRET: &str = "secret";

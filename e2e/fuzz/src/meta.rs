@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use internal::command::Command;
+use internal::{AppendRequest, CommandBatch, MetaCommand};
+use meta::map_cache::apply_changes;
+use meta::{MapCache, MetaState};
 use openraft::EntryPayload;
 use prost::Message as _;
-use proto::internal::command::Command;
-use proto::internal::{AppendRequest, CommandBatch, MetaCommand};
-use state_machine::meta::map_cache::apply_changes;
-use state_machine::meta::{MapCache, MetaState};
-use storage_node::raft::entry::decode_entry;
+use raft_log::entry::decode_entry;
 
 pub fn run(bytes: &[u8]) {
     let Ok(append) = AppendRequest::decode(Bytes::copy_from_slice(bytes)) else { return };

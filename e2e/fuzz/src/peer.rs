@@ -4,10 +4,10 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use internal::Frame;
+use internal::message::Body;
+use peer_network::wire::{self, BadMessage};
 use prost::Message as _;
-use proto::internal::Frame;
-use proto::internal::message::Body;
-use storage_node::raft::network::wire::{self, BadMessage};
 
 pub fn run(bytes: &[u8]) {
     let Ok(frame) = Frame::decode(Bytes::copy_from_slice(bytes)) else { return };

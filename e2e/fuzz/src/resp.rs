@@ -3,8 +3,8 @@
 //! command may panic, or damage a collection.
 
 use bytes::{Bytes, BytesMut};
-use commands::Error;
-use commands::memory::MemoryStore;
+use redis_commands::Error;
+use redis_commands::memory::MemoryStore;
 use server::resp::parse::{Parser, ProtocolError, Request};
 
 const MAX_ARGUMENT_BYTES: usize = 200;

@@ -1,8 +1,8 @@
 //! JSON schemas of tables, and values that are validated with them. Neither may cause a panic or a
 //! stack overflow, and every rejection must have an error message.
 
-use state_machine::json::schema::Schema;
-use state_machine::json::text::Json;
+use json::schema::Schema;
+use json::text::Json;
 
 pub fn run(input: (&[u8], &[u8])) {
     let (schema, value) = input;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use placement::ReplicaId;
-use storage_node::raft::log::engine::Record;
-use storage_node::raft::log::segments::batch::{decode, encode, first, holds_later};
-use storage_node::raft::type_config::{Entry, EntryData, LogId};
+use raft_log::engine::Record;
+use raft_log::segments::batch::{decode, encode, first, holds_later};
+use raft_log::type_config::{Entry, EntryData, LogId};
 
 const SECRET: u64 = 7;
 const HEADER_BYTES: usize = 16;

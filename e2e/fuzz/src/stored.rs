@@ -5,17 +5,17 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use meta::MetaState;
+use peer_network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use placement::ReplicaId;
 use proto::v1::IndexType;
+use raft_log::engine::Record;
+use raft_log::entry::{decode_entry, encode_entry};
+use raft_log::keys::{self, KeySink};
 use state_machine::change::ChangeSet;
 use state_machine::index::value::length_in;
 use state_machine::item::StoredItem;
-use state_machine::meta::MetaState;
 use state_machine::partition::{Descriptor, Progress};
-use storage_node::raft::entry::{decode_entry, encode_entry};
-use storage_node::raft::log::engine::Record;
-use storage_node::raft::log::keys::{self, KeySink};
-use storage_node::raft::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 
 const REPLICA: ReplicaId = ReplicaId(7);
 

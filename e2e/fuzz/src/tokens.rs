@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proto::v1::TokenIssuer;
-use storage_node::security::tokens::Verifier;
+use runtime::security::tokens::Verifier;
 
 /// The public key in RFC 7515, appendix A.3.
 const KEYS: &str = r#"{"keys":[{"kid":"a","kty":"EC","crv":"P-256",

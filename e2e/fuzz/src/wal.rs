@@ -1,7 +1,7 @@
 //! Write-ahead log files after a crash or damage. An incomplete last record must be truncated at
 //! its start. Damage before another record must not be treated as an incomplete last record.
 
-use storage_node::raft::log::wal::damage::examine;
+use raft_log::wal::damage::examine;
 
 const BLOCK_BYTES: usize = 32 * 1024;
 const HEADER_BYTES: usize = 7;

@@ -27,31 +27,31 @@ const REPLICAS: usize = 3;
 const TERMS: u8 = 3;
 const WRITES: u8 = 1;
 
-/// The rules that prevent stale reads. The paths are below `storage-node/src/raft/`.
+/// The rules that prevent stale reads. The paths are below `storage-node/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
     /// After a restart, a replica neither votes nor starts an election while a lease that it
-    /// acknowledged before may still be valid (`network/vote_guard.rs`,
+    /// acknowledged before may still be valid (`peer-network/src/vote_guard.rs`,
     /// `VoteGuard::after_restart`).
     GuardAfterRestart,
     /// Only a leadership transfer by the current leader ends the vote guard
     /// (`VoteGuard::end_by_transfer`).
     OnlyItsLeaderEndsTheGuard,
-    /// The lease is shorter than the election timeout of the followers (`network/leader_lease.rs`,
+    /// The lease is shorter than the election timeout of the followers (`peer-network/src/leader_lease.rs`,
     /// `LEASE_SAFETY_FACTOR`).
     Margin,
-    /// An acknowledgement counts from when the leader sent the message (`network/leader_lease.rs`).
+    /// An acknowledgement counts from when the leader sent the message (`peer-network/src/leader_lease.rs`).
     CountedFromSending,
     /// A leader serves reads only after it has applied an entry of its own term
-    /// (`group/leadership.rs`, `Leadership::serving_term`).
+    /// (`raft/src/group/leadership.rs`, `Leadership::serving_term`).
     OwnEntryFirst,
-    /// The term is the same before and after the state is read (`group.rs`, `Group::try_read`).
+    /// The term is the same before and after the state is read (`raft/src/group.rs`, `Group::try_read`).
     TermBeforeReading,
     /// After a leadership transfer, the old leader does not use its lease for the rest of its term
-    /// (`network/leader_lease.rs`, `is_released`).
+    /// (`peer-network/src/leader_lease.rs`, `is_released`).
     NoLeaseAfterTransfer,
     /// The transfer is recorded for the term of the message to the followers
-    /// (`network/raft_network.rs`, `transfer_leader`), and not for the term in which it was
+    /// (`peer-network/src/raft_network.rs`, `transfer_leader`), and not for the term in which it was
     /// requested.
     TransferRecordedForTheTermOfTheMessage,
 }

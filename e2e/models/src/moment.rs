@@ -16,24 +16,23 @@ const PARTITIONS: usize = 2;
 const REPLICAS: usize = 2;
 const WRITES: usize = 1;
 
-/// The rules that ensure that all pins that count are of one moment. The paths are below
-/// `storage-node/src/`.
+/// The rules that ensure that all pins that count are of one moment. The paths are below `storage-node/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// A partition counts as held once the entry in progress is applied (`raft/proposals.rs`,
+    /// A partition counts as held once the entry in progress is applied (`raft/src/proposals.rs`,
     /// `QueueHold::entries_completed`).
     EntryInProgressIsApplied,
-    /// A node holds writes for a moment only once (`backups/saver.rs`, `hold_writes`).
+    /// A node holds writes for a moment only once (`backup/src/saver.rs`, `hold_writes`).
     HeldOncePerMoment,
-    /// States are pinned only after all partitions are held (`control/job_driver/`).
+    /// States are pinned only after all partitions are held (`backup/src/job_driver/`).
     PinnedAfterAllAreHeld,
-    /// Only nodes that have confirmed their holds by then pin their state (`control/job_driver/`).
+    /// Only nodes that have confirmed their holds by then pin their state (`backup/src/job_driver/`).
     OnlyConfirmedHoldsArePinned,
-    /// The hold had not ended when the state was pinned (`raft/proposals.rs`, `QueueHold::is_active`).
+    /// The hold had not ended when the state was pinned (`raft/src/proposals.rs`, `QueueHold::is_active`).
     HeldUntilPinned,
-    /// The replica is the leader of the same term as when the hold began (`raft/group/hold.rs`).
+    /// The replica is the leader of the same term as when the hold began (`raft/src/group/hold.rs`).
     SameTerm,
-    /// A majority confirms the leader after the state was pinned (`raft/group/hold.rs`).
+    /// A majority confirms the leader after the state was pinned (`raft/src/group/hold.rs`).
     LeaderConfirmedAfterPinning,
 }
 

@@ -24,24 +24,23 @@ const NODES: usize = 4;
 /// The maximum length of the log. The leader then waits for replicas that lag behind.
 const MAX_LOG_ENTRIES: usize = 12;
 
-/// The rules that prevent data loss during a move. `meta/` is in `storage-node/state-machine/src/`,
-/// the other paths are in `storage-node/src/`.
+/// The rules that prevent data loss during a move. The paths are below `storage-node/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// The ID of a replica is never reused (`meta/move_records.rs`, `allocate_learner`).
+    /// The ID of a replica is never reused (`meta/src/move_records.rs`, `allocate_learner`).
     NewIds,
-    /// Voters are added and removed in one joint configuration change (`meta/voter_change.rs`,
+    /// Voters are added and removed in one joint configuration change (`meta/src/voter_change.rs`,
     /// rule 5).
     JointChange,
     /// A new stage is recorded only if the move is still in the expected one
-    /// (`meta/move_records.rs`, `advance_move`).
+    /// (`meta/src/move_records.rs`, `advance_move`).
     CompareAndSet,
-    /// A leader reports only committed voters (`raft/group/reports.rs`, `Group::report`).
+    /// A leader reports only committed voters (`raft/src/group/reports.rs`, `Group::report`).
     OnlyCommittedVotersAreReported,
     /// A starting node creates replicas only from the latest partition map
-    /// (`node/peer_service.rs`, `watch_map`).
+    /// (`instance/src/peer_service.rs`, `watch_map`).
     NewestMap,
-    /// A leader reports only while a majority acknowledges it (`raft/group/reports.rs`,
+    /// A leader reports only while a majority acknowledges it (`raft/src/group/reports.rs`,
     /// `Group::confirmed_report`). An isolated leader does not learn that it was deposed.
     LeaderIsConfirmed,
     /// A request to change the voters names the configuration on which it is based, and is rejected

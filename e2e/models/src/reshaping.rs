@@ -23,39 +23,38 @@ mod steps;
 
 const NODES: usize = 2;
 
-/// The rules that ensure that a key is served by a single partition. `meta/` and `partition/` are
-/// in `storage-node/state-machine/src/`, the other paths are in `storage-node/src/`.
+/// The rules that ensure that a key is served by a single partition. The paths are below `storage-node/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// The ownership of a key is checked when a write is applied (`partition/operations.rs`).
+    /// The ownership of a key is checked when a write is applied (`state-machine/src/partition/operations.rs`).
     OwnershipAtApply,
-    /// The ownership of a key is checked after the read barrier (`router/local/`, `while_owned`,
+    /// The ownership of a key is checked after the read barrier (`router/src/local/`, `while_owned`,
     /// `still_owns`).
     OwnershipBehindTheBarrier,
     /// A follower applies an entry only after its leader has applied it
-    /// (`raft/network/leader_lease.rs`).
+    /// (`peer-network/src/leader_lease.rs`).
     LeaderAppliesFirst,
     /// A new replica is recorded only after the split that created it is on disk
-    /// (`raft/groups/split.rs`).
+    /// (`raft/src/groups/split.rs`).
     FlushedBeforeItIsRecorded,
-    /// Commands contain the epoch that they lead to (`partition/merge.rs`).
+    /// Commands contain the epoch that they lead to (`state-machine/src/partition/merge.rs`).
     EpochsAreNamed,
-    /// A new stage is recorded only if the merge is still in the expected one (`meta/merges.rs`,
+    /// A new stage is recorded only if the merge is still in the expected one (`meta/src/merges.rs`,
     /// `advance_merge`).
     CompareAndSet,
     /// A new stage is recorded only for the current attempt (`AdvanceMerge::epoch`).
     CompareTheAttempt,
     /// All replicas are frozen before the partition is absorbed
-    /// (`control/scheduler/merging.rs`, `freeze`).
+    /// (`control/src/scheduler/merging.rs`, `freeze`).
     AllAreFrozen,
-    /// The frozen state is on disk before the partition is absorbed (`raft/group/reshaping.rs`,
+    /// The frozen state is on disk before the partition is absorbed (`raft/src/group/reshaping.rs`,
     /// `await_frozen`).
     FrozenOnDisk,
     /// A replica is kept until the other replica on its node has absorbed it
-    /// (`raft/groups/merge.rs`).
+    /// (`raft/src/groups/merge.rs`).
     KeptUntilAbsorbed,
     /// The absorbing replica is flushed before the absorbed one is destroyed
-    /// (`raft/groups/destruction.rs`).
+    /// (`raft/src/groups/destruction.rs`).
     FlushedBeforeDestruction,
 }
 

@@ -10,7 +10,7 @@ use futures::{StreamExt, executor, stream};
 use openraft::errors::RPCError;
 use openraft::network::{NetAppend, RPCOption, stream_append_sequential};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use storage_node::raft::type_config::{LogId, TypeConfig, Vote};
+use raft_log::type_config::{LogId, TypeConfig, Vote};
 use validit::{Valid, Validate};
 
 static ARE_ENABLED: LazyLock<bool> = LazyLock::new(|| {

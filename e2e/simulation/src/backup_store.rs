@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backup::OpenStore;
 use backup_store::{BackupError, Store, StoreUrl};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use object_store::memory::InMemory;
@@ -15,8 +16,7 @@ use object_store::{
     ObjectStoreExt as _, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use parking_lot::Mutex;
-use storage_node::backup::OpenStore;
-use storage_node::seams::runtime::random_between;
+use runtime::seams::random;
 
 use crate::bugs::Bug;
 
@@ -125,7 +125,7 @@ impl BackupStore {
     async fn transmit(&self) -> Option<StoreFault> {
         let fault = *self.fault.lock();
         let latency = if let Some(StoreFault::Slow(latency)) = fault { latency } else { MAX_LATENCY };
-        tokio::time::sleep(Duration::from_millis(random_between(0, latency.as_millis() as u64))).await;
+        tokio::time::sleep(Duration::from_millis(random::between(0, latency.as_millis() as u64))).await;
         fault
     }
 
@@ -139,7 +139,7 @@ impl BackupStore {
 
 /// Whether a random event happens that has a probability of one half.
 fn happens() -> bool {
-    random_between(0, 1) == 0
+    random::between(0, 1) == 0
 }
 
 fn failure(why: &'static str) -> Error {

@@ -40,7 +40,7 @@ impl BlockCache {
     /// Records a read from the disk.
     pub fn load(&mut self, key: &[u8], value: Option<Bytes>) {
         if self.entries.iter().all(|entry| entry.key != key) {
-            let arrives_at = storage_node::seams::clock::now() + READ_TIME;
+            let arrives_at = runtime::seams::clock::now() + READ_TIME;
             self.entries.push_back(Entry { key: Bytes::copy_from_slice(key), value, arrives_at });
             self.entries.drain(..self.entries.len().saturating_sub(CAPACITY));
         }
@@ -61,7 +61,7 @@ impl BlockCache {
                 Change::DeleteRange(range) => (&range.start..&range.end).contains(&key),
             })
         };
-        let now = storage_node::seams::clock::now();
+        let now = runtime::seams::clock::now();
         self.entries
             .retain(|entry| !is_changed(&entry.key) || self.keeps_old_values && now < entry.arrives_at);
     }

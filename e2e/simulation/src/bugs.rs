@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use e2e::workload::ClientBug;
-use storage_node::raft::log::engine::Record;
-use storage_node::seams::simulation::Rule;
+use raft_log::engine::Record;
+use runtime::seams::simulation::Rule;
 
 use crate::workload::Workload;
 

@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use internal::{BucketRun, GroupReport};
+use meta::MetaState;
 use placement::{BucketCount, NodeState, ReplicaId, TableId};
-use proto::internal::{BucketRun, GroupReport};
+use raft::Group;
+use raft::groups::StopCause;
+use raft::health::Health;
+use raft::raft_state_machine::applied_in;
+use raft_log::type_config::position_of;
 use state_machine::engine::StateView;
 use state_machine::item::StoredItem;
 use state_machine::keys;
-use state_machine::meta::MetaState;
 use state_machine::partition::expiry;
 use state_machine::partition::layout::SHARED_BUCKET;
-use storage_node::raft::Group;
-use storage_node::raft::groups::StopCause;
-use storage_node::raft::health::Health;
-use storage_node::raft::raft_state_machine::applied_in;
-use storage_node::raft::type_config::position_of;
 
 use crate::clients::transfers;
 use crate::moments::Moment;

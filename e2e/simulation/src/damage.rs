@@ -4,13 +4,13 @@
 use std::fmt;
 
 use bytes::Bytes;
+use raft::Group;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use state_machine::engine::{Changes, StateEngine as _};
 use state_machine::item::StoredItem;
 use state_machine::keys::{self, KeyRange};
-use storage_node::raft::Group;
-use storage_node::storage::StateFile;
+use storage::StateFile;
 
 use crate::site::Site;
 use crate::state_disk::all_keys;

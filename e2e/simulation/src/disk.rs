@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use instance::Node;
+use instance::databases::{Databases, Storage};
 use parking_lot::Mutex;
 use placement::{PartitionId, ReplicaId};
+use raft_log::engine::{LogEngine, Positions, Record, ReplicaRecord, ReplicaState};
+use raft_log::error::LogError;
+use raft_log::memory::MemoryEngine;
+use raft_log::type_config::{Entry, Vote};
+use raft_log::{Log, LogOptions};
+use runtime::seams::random;
 use state_machine::engine::{Changes, PinnedState, StateEngine as _, StateResult, StateView as _};
 use state_machine::keys::{self, GroupRecord};
-use storage_node::node::Node;
-use storage_node::node::databases::{Databases, Storage};
-use storage_node::raft::log::engine::{LogEngine, Positions, Record, ReplicaRecord, ReplicaState};
-use storage_node::raft::log::error::LogError;
-use storage_node::raft::log::memory::MemoryEngine;
-use storage_node::raft::log::{Log, LogOptions};
-use storage_node::raft::type_config::{Entry, Vote};
-use storage_node::seams::runtime::random_between;
 
 use crate::bugs::{Bug, FalseSync};
 use crate::state_disk::{QuarantinedStates, StateDisk, all_keys};
@@ -139,7 +139,7 @@ impl Storage for Disk {
         }
         let engine: Arc<dyn LogEngine> = self.log.lock().clone();
         let slowness_ms = Arc::clone(&self.latency_ms);
-        let pause = move || Duration::from_millis(random_between(0, slowness_ms.load(Ordering::Relaxed)));
+        let pause = move || Duration::from_millis(random::between(0, slowness_ms.load(Ordering::Relaxed)));
         let options = LogOptions { damage: Arc::clone(&node.damage), ..LogOptions::default() };
         Log::simulated(engine, &options, Box::new(pause))
     }

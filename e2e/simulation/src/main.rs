@@ -38,7 +38,7 @@ struct Arguments {
     /// Print the trace even if there is no error.
     #[arg(long)]
     trace: bool,
-    /// Print the logs of the nodes, filtered by for example `info` or `storage_node=debug`.
+    /// Print the logs of the nodes, filtered by for example `info` or `raft=debug`.
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }

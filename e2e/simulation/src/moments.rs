@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use control::node_calls::NodeCalls;
 use futures::future::join_all;
+use internal::{BucketRun, HoldWritesRequest, HoldWritesResponse, PinStateRequest, PinStateResponse};
 use placement::NodeId;
-use proto::internal::{BucketRun, HoldWritesRequest, HoldWritesResponse, PinStateRequest, PinStateResponse};
 use proto::v1::Failure;
-use storage_node::control::node_calls::NodeCalls;
-use storage_node::seams::runtime::{random_between, random_uuid};
+use runtime::seams::random;
 
 use crate::bugs::Bug;
 
@@ -30,7 +30,7 @@ impl Moment {
     /// Holds the writes on all nodes, and then pins the state of those that have responded. The request
     /// may still reach the others, when it is too late.
     pub async fn take(calls: &NodeCalls, nodes: &[NodeId], bug: Option<Bug>) -> Self {
-        let id = Bytes::copy_from_slice(random_uuid().as_bytes());
+        let id = Bytes::copy_from_slice(random::uuid().as_bytes());
         let hold = &HoldWritesRequest { moment: id.clone(), hold_ms: HOLD_MS };
         let responses = join_all(nodes.iter().map(|node| async move {
             delay(MAX_HOLD_DELAY_MS).await;
@@ -51,5 +51,5 @@ impl Moment {
 }
 
 async fn delay(max_ms: u64) {
-    tokio::time::sleep(Duration::from_millis(random_between(0, max_ms))).await;
+    tokio::time::sleep(Duration::from_millis(random::between(0, max_ms))).await;
 }

@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use storage_node::seams::network::{AcceptResult, Acceptor, ConnectResult, Socket};
-use storage_node::seams::simulation::Network;
+use runtime::seams::network::{AcceptResult, Acceptor, ConnectResult, Socket};
+use runtime::seams::simulation::Network;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};

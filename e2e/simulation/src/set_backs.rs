@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::limit::until_every;
 use e2e::reshape;
-use proto::restore::format_time;
+use internal::restore::format_time;
 use proto::v1::history_settings::Keep;
 use proto::v1::{
     AlterTableRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings,

@@ -8,17 +8,17 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use backup::{OpenStore, RealStores};
 use backup_store::Retention;
+use control::node_settings::StartupSettings;
+use instance::{Environment, Node};
 use placement::ClusterId;
 use proto::v1::Addresses;
+use runtime::config::{self, Address, Machine, NodeConfig, Settings};
+use runtime::seams::clock::{self, WallClock};
+use runtime::seams::random;
 use server::servers::{Listeners, Servers};
-use storage_node::backup::{OpenStore, RealStores};
-use storage_node::config::{self, Address, Machine, NodeConfig, Settings};
-use storage_node::control::node_settings::StartupSettings;
-use storage_node::node::{Environment, Node};
-use storage_node::seams::clock::{self, WallClock};
-use storage_node::seams::runtime::random_between;
-use storage_node::storage::disk::{FileSystem, RealFileSystem};
+use storage::disk::{FileSystem, RealFileSystem};
 use uuid::Uuid;
 
 use crate::backup_store::BackupStore;
@@ -217,7 +217,7 @@ impl Site {
     /// Takes moments until the process crashes.
     async fn take_moments(&self) {
         loop {
-            tokio::time::sleep(Duration::from_millis(random_between(1_000, 8_000))).await;
+            tokio::time::sleep(Duration::from_millis(random::between(1_000, 8_000))).await;
             if let Some(member) = self.node().and_then(|node| node.member().ok()) {
                 let nodes: Vec<_> = member.router.map().map().nodes.keys().copied().collect();
                 let moment = Moment::take(&member.node_calls, &nodes, self.bug).await;

@@ -19,13 +19,13 @@ use anyhow::{Context as _, ensure};
 use e2e::limit::until_every;
 use e2e::reshape;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use instance::Member;
 use proto::v1::problem::Kind;
 use proto::v1::{StatusRequest, StatusResponse};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use state_machine::engine::StateEngine as _;
-use storage_node::node::Member;
-use storage_node::storage::disk::{DiskSpace, FileSystem};
+use storage::disk::{DiskSpace, FileSystem};
 use tokio::time::sleep;
 use trilith_client::{Admin, PutOptions, ScanOptions, Table};
 

@@ -15,8 +15,8 @@ use state_machine::engine::{
 };
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
-use storage_node::storage::damage::Damage;
-use storage_node::storage::{StateFile, StateFiles};
+use storage::damage::Damage;
+use storage::{StateFile, StateFiles};
 
 use crate::block_cache::BlockCache;
 use crate::bugs::Bug;

@@ -11,8 +11,8 @@ use anyhow::{anyhow, bail, ensure};
 use placement::PartitionId;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use storage_node::observability::causes::with_causes;
-use storage_node::seams::simulation;
+use runtime::observability::causes::with_causes;
+use runtime::seams::simulation;
 use turmoil::Sim;
 
 use crate::backup_store::BackupStore;

@@ -15,9 +15,9 @@ use crds::cluster::{
 };
 use crds::conditions::{ConditionType, find_condition};
 use crds::{ByteQuantity, KVCluster, KVClusterSpec, TimeSpan};
+use internal::settings::{Scope, scope_of};
 use kube::Resource;
 use placement::ClusterId;
-use proto::settings::{Scope, scope_of};
 use units::ByteSize;
 
 use super::certificates::Purpose;

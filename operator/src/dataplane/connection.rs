@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use placement::{ClusterId, Move, NodeId, NodeState};
+use placement::{ClusterId, Move, NodeId, NodeState, convert};
+use proto::v1;
 use proto::v1::cluster_event::Kind as EventKind;
-use proto::{convert, v1};
 use trilith_client::{Admin, Client, Error, Options};
 
 use super::member::Member;

@@ -7,11 +7,12 @@ use crds::cluster::status::MAX_LISTED_PARTITIONS;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Progress, Reason, merge_conditions};
 use crds::table::Transactions;
 use crds::table::status::{IndexState, IndexStatus as ShownIndex, KeyCount, UnhealthyPartition};
+use internal::restore::table_summary;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use placement::NodeId;
-use proto::restore::table_summary;
-use proto::v1::{self, HistorySettings, IndexStatus, PartitionStatus, index_status::State};
+use proto::v1::index_status::State;
+use proto::v1::{self, HistorySettings, IndexStatus, PartitionStatus};
 use units::counted;
 
 use super::apply::Outcome;

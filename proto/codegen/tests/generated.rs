@@ -17,13 +17,13 @@ type Result = std::result::Result<(), Box<dyn std::error::Error>>;
 /// They import the other public files.
 const PUBLIC_FILES: [&str; 2] = ["trilith/v1/kv.proto", "trilith/v1/admin.proto"];
 
-/// Compiles `files` and compares the generated files `names` with those in `committed`.
-fn check(files: &[&str], root: &str, builder: Builder, committed: &str, names: &[&str]) -> Result {
+/// Compiles `files` and compares the generated files with the `committed` ones.
+fn check(files: &[&str], root: &str, builder: Builder, committed: &[&str]) -> Result {
     let output = tempfile::tempdir()?;
     let descriptors = protox::compile(files, [root])?;
     builder.out_dir(output.path()).emit_rerun_if_changed(false).compile_fds(descriptors)?;
-    for name in names {
-        compare(&fs::read(output.path().join(name))?, &Path::new(committed).join(name))?;
+    for path in committed.iter().map(Path::new) {
+        compare(&fs::read(output.path().join(path.file_name().unwrap_or_default()))?, path)?;
     }
     Ok(())
 }
@@ -58,7 +58,9 @@ fn trilith() -> Result {
         .client_mod_attribute(".", grpc)
         .server_mod_attribute(".", grpc);
     let files = ["trilith/internal/v1/peer.proto"];
-    check(&files, "..", builder, "../src/generated", &["trilith.v1.rs", "trilith.internal.v1.rs"])
+    let committed =
+        ["../api/src/generated/trilith.v1.rs", "../internal/src/generated/trilith.internal.v1.rs"];
+    check(&files, "..", builder, &committed)
 }
 
 /// The descriptors of the public API, for reflection.
@@ -66,7 +68,7 @@ fn trilith() -> Result {
 fn descriptors() -> Result {
     compare(
         &protox::compile(PUBLIC_FILES, [".."])?.encode_to_vec(),
-        Path::new("../src/generated/descriptors.bin"),
+        Path::new("../api/src/generated/descriptors.bin"),
     )
 }
 
@@ -91,6 +93,6 @@ fn reference_page() -> Result {
 #[test]
 fn etcd() -> Result {
     let builder = tonic_prost_build::configure().build_server(false).bytes(".etcdserverpb");
-    let committed = "../../bench/src/generated";
-    check(&["etcd_rpc.proto"], "../../bench/proto", builder, committed, &["etcdserverpb.rs"])
+    let committed = ["../../bench/runner/src/generated/etcdserverpb.rs"];
+    check(&["etcd_rpc.proto"], "../../bench/runner/proto", builder, &committed)
 }

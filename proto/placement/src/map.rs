@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bucket::{Bucket, BucketCount, BucketRange};
-use crate::id::{Epoch, NodeId, PartitionId, ReplicaId, Revision, TableId, TableName};
+use keys::bucket::{Bucket, BucketCount, BucketRange};
+use keys::id::{Epoch, NodeId, PartitionId, ReplicaId, Revision, TableId, TableName};
 
 /// The partition map of a cluster at one revision.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::id::{Epoch, NodeId, PartitionId, ReplicaId, Revision};
+use keys::id::{Epoch, NodeId, PartitionId, ReplicaId, Revision};
+
 use crate::map::{Partition, PartitionMap, Replica, Role};
 
 /// One change of a partition's replicas or leader.
@@ -53,7 +54,7 @@ pub type Leaders = BTreeMap<PartitionId, NodeId>;
 pub const LARGE_PARTITION_BYTES: u64 = 64 << 20;
 
 /// The bytes of a partition that count for the balance: all of a large one, and none of another.
-pub(crate) fn large_bytes(bytes: u64) -> u64 {
+pub fn large_bytes(bytes: u64) -> u64 {
     if bytes >= LARGE_PARTITION_BYTES { bytes } else { 0 }
 }
 

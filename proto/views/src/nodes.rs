@@ -222,7 +222,7 @@ impl NodeNames {
     /// Returns the node with this ID, or `None` if the ID is empty.
     pub fn node(&self, id: &Bytes) -> Option<NodeName> {
         let name = self.0.get(id).cloned().unwrap_or_default();
-        proto::convert::node_id(id).ok().map(|id| NodeName { id: id.to_string(), name })
+        placement::convert::node_id(id).ok().map(|id| NodeName { id: id.to_string(), name })
     }
 
     /// Returns the node with this ID, which must not be empty.

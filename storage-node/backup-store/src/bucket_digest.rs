@@ -1,7 +1,7 @@
 //! The number and the hash of the items and tree nodes in a bucket, which the footer of its data file has.
 
+use internal::BackupBucket;
 use prost::Message as _;
-use proto::internal::BackupBucket;
 use proto::v1::Item;
 use sha2::{Digest as _, Sha256};
 

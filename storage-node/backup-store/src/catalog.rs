@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures::future::try_join;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use internal::{BackupFile, BackupManifest};
 use placement::ClusterId;
 use prost::Message;
-use proto::internal::{BackupFile, BackupManifest};
 use proto::v1::BackupSource;
 
 use crate::file_format::{self, FileEnd};

@@ -1,7 +1,7 @@
 //! Which of the clusters in a store is restored.
 
+use internal::restore::{format_time, join};
 use placement::ClusterId;
-use proto::restore::{format_time, join};
 use url::form_urlencoded;
 
 use crate::inventory::describe_size;

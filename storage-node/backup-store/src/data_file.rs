@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use futures::future::try_join_all;
+use internal::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
 use prost::Message as _;
-use proto::internal::{BackupBlock, BackupBucket, BackupFile, BackupFooter};
 use proto::v1::Item;
 use sha2::{Digest as _, Sha256};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use proto::internal::{BackupIncrement, BackupManifest, BackupTable};
+use internal::{BackupIncrement, BackupManifest, BackupTable};
 use proto::v1::TableEntry;
 
 use crate::increments::{

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use futures::future::join_all;
+use internal::{BackupFile, BackupIncrement, BackupMark, BackupTable, SavedHistory};
 use prost::Message;
-use proto::internal::{BackupFile, BackupIncrement, BackupMark, BackupTable, SavedHistory};
 use proto::v1::TableEntry;
 
 use crate::file_format::FileEnd;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use proto::internal::{BackupManifest, BackupTable};
+use internal::{BackupManifest, BackupTable};
 
 use crate::catalog::MANIFESTS;
 use crate::increment_log::{ChainEnd, complete_until};

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
+use internal::restore::{LATEST, format_time, join};
+use internal::{BackupIncrement, BackupManifest, BackupTable, Users};
 use jiff::Timestamp;
-use proto::internal::{BackupIncrement, BackupManifest, BackupTable, Users};
-use proto::restore::{LATEST, format_time, join};
 use proto::v1::{ClusterSettings, TableEntry, TableRestore};
 
 use crate::increment_log::{Boundary, Chain, ChainEnd, complete_until, is_later};

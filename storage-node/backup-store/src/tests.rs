@@ -2,13 +2,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use internal::{BackupFile, BackupIncrement, BackupManifest, BackupTable};
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
 use object_store::path::Path as ObjectPath;
 use placement::ClusterId;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
-use proto::internal::{BackupFile, BackupIncrement, BackupManifest, BackupTable};
 use proto::v1::{ContentKind, Item, TableEntry};
 
 use super::*;

@@ -21,7 +21,7 @@ function programs(): string {
   return folder;
 }
 
-/** The value and the offset of the fault "a sync does not return" in the file of `e2e/src/cluster/tampering.c`. */
+/** The value and the offset of the fault "a sync does not return" in the file of `e2e/harness/src/cluster/tampering.c`. */
 const SYNC_HANGS = 5;
 const DISK_FAULT_OFFSET = 8;
 
@@ -32,7 +32,7 @@ const DISK_FAULT_OFFSET = 8;
 function programsWithFaults(): string {
   const folder = mkdtempSync(join(programs(), 'console-tests-'));
   const library = join(folder, 'tampering.so');
-  const source = fileURLToPath(new URL('../../../e2e/src/cluster/tampering.c', import.meta.url));
+  const source = fileURLToPath(new URL('../../../e2e/harness/src/cluster/tampering.c', import.meta.url));
   execFileSync('cc', ['-O2', '-shared', '-fPIC', '-o', library, source, '-ldl']);
   linkSync(join(programs(), 'trilith'), join(folder, 'trilith'));
   // The arguments begin with `--data FOLDER`.

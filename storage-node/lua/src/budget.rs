@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-use commands::Error;
 use mlua::Lua;
 use parking_lot::Mutex;
+use redis_commands::Error;
 
 /// The memory of an interpreter, together with the reply, command or encoded text that is built outside of it.
 pub const MAX_MEMORY_BYTES: usize = 64 << 20;

@@ -3,9 +3,9 @@
 //! Tables are read without their metatables, so no code of the script runs here.
 
 use bytes::Bytes;
-use commands::reply::{Version, format_double};
-use commands::{Error, Reply};
 use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
+use redis_commands::reply::{Version, format_double};
+use redis_commands::{Error, Reply};
 
 use crate::budget::{Budget, MAX_DEPTH};
 use crate::number;

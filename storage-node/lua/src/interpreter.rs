@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::scripts::{CommandRunner, Invocation, check_read_only};
-use commands::{Error, Reply};
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, Variadic, VmState};
+use redis_commands::scripts::{CommandRunner, Invocation, check_read_only};
+use redis_commands::{Error, Reply};
 
 use crate::budget::{Budget, Clock, MAX_MEMORY_BYTES};
 use crate::conversion::{Conversion, error_reply};
@@ -39,7 +39,7 @@ pub struct Interpreter {
 }
 
 impl Interpreter {
-    pub fn new(clock: Clock) -> commands::Result<Self> {
+    pub fn new(clock: Clock) -> redis_commands::Result<Self> {
         Self::create(Arc::new(Budget::new(clock))).map_err(internal_error)
     }
 
@@ -50,7 +50,7 @@ impl Interpreter {
         invocation: Invocation<'_>,
         seed: u32,
         call: CommandRunner<'_>,
-    ) -> commands::Result<Reply> {
+    ) -> redis_commands::Result<Reply> {
         let memory_bytes = invocation.memory_bytes.unwrap_or(MAX_MEMORY_BYTES);
         // An idle interpreter has loaded scripts and garbage.
         let limit = (self.lua.used_memory() + memory_bytes).min(MAX_MEMORY_BYTES);
@@ -199,7 +199,7 @@ fn execute(
     words: Option<Vec<Bytes>>,
     script_bytes: usize,
     call: CommandRunner<'_>,
-) -> commands::Result<Reply> {
+) -> redis_commands::Result<Reply> {
     let words =
         words.ok_or_else(|| Error::new("Lua redis lib command arguments must be strings or integers"))?;
     let name = words

@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::scripts::{CommandRunner, Invocation, Script, ScriptEngine};
-use commands::{Error, Reply, Result};
 use parking_lot::Mutex;
+use redis_commands::scripts::{CommandRunner, Invocation, Script, ScriptEngine};
+use redis_commands::{Error, Reply, Result};
 
 use crate::cache::Cache;
 use crate::interpreter::Interpreter;

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
-use commands::{Error, Result};
 use mlua::chunk::Compiler;
+use redis_commands::{Error, Result};
 use ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
 
 use crate::budget::MAX_MEMORY_BYTES;

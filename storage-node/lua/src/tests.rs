@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use commands::memory::MemoryStore;
-use commands::reply::Version;
-use commands::{Environment, Error, Reply, Result};
+use redis_commands::memory::MemoryStore;
+use redis_commands::reply::Version;
+use redis_commands::{Environment, Error, Reply, Result};
 
 use crate::Engine;
 

@@ -5,8 +5,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use proto::failure;
 use proto::v1::Failure;
+use runtime::security::access::{AccessControl, Caller};
 use state_machine::access::SecurityMode;
-use storage_node::security::access::{AccessControl, Caller};
 
 use crate::connections::ClientConnection;
 
@@ -59,7 +59,7 @@ fn decode(encoded: &str) -> Option<(String, String)> {
 
 #[cfg(test)]
 mod tests {
-    use storage_node::observability::Protocol;
+    use runtime::observability::Protocol;
 
     use super::*;
     use crate::node_for_tests::{SECRET, USER, access_with_user};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::internal::{PubSubChannel, PublishedMessage};
+use instance::Member;
+use internal::{PubSubChannel, PublishedMessage};
 use proto::v1::{Failure, Limit};
 use proto::{Right, failure};
+use runtime::security::access::Action;
 use state_machine::partition::execution::CHANNEL_OVERHEAD_BYTES;
-use storage_node::node::Member;
-use storage_node::security::access::Action;
 
 use crate::Operations;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage_node::admission::RequestTurn;
+use runtime::admission::RequestTurn;
 
 use crate::connections::{ClientConnection, ConnectionPermit, Connections, MemoryLimitReached};
 

@@ -18,12 +18,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use storage_node::memory::{Pool, UserId};
-use storage_node::observability::Protocol;
-use storage_node::observability::metrics::Registry;
-use storage_node::observability::waits::WaitCounters;
-use storage_node::seams::network::Acceptor;
-use storage_node::security::tls::Tls;
+use runtime::memory::{Pool, UserId};
+use runtime::observability::Protocol;
+use runtime::observability::metrics::Registry;
+use runtime::observability::waits::WaitCounters;
+use runtime::seams::network::Acceptor;
+use runtime::security::tls::Tls;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
@@ -364,7 +364,7 @@ pub async fn serve<C, F, R>(
 
 #[cfg(test)]
 mod tests {
-    use storage_node::security::access::{Caller, Transport};
+    use runtime::security::access::{Caller, Transport};
 
     use super::memory::STALL_TIMEOUT;
     use super::*;

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
+use instance::{Node, PeerService};
+use peer_network::rpc;
 use proto::failure;
 use proto::v1::Failure;
 use proto::v1::admin_server::AdminServer;
 use state_machine::sizes::MAX_MESSAGE_BYTES;
-use storage_node::node::{Node, PeerService};
-use storage_node::raft::network::rpc;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;

@@ -20,12 +20,12 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use futures::FutureExt;
-use storage_node::admission::pacer::Pacer;
-use storage_node::config::AllowedHosts;
-use storage_node::node::Node;
-use storage_node::observability::Protocol;
-use storage_node::observability::metrics::{self, Metrics};
-use storage_node::security::access::AccessControl;
+use instance::Node;
+use runtime::admission::pacer::Pacer;
+use runtime::config::AllowedHosts;
+use runtime::observability::Protocol;
+use runtime::observability::metrics::{self, Metrics};
+use runtime::security::access::AccessControl;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 

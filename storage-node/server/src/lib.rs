@@ -1,10 +1,10 @@
-//! The server: the network protocols of a node, and the program `trilith-node`.
+//! The network protocols of a node.
 //!
 //! The protocols do not depend on each other. All of them call the router through [`operations`].
 //! [`servers`] starts them.
 //!
 //! ```text
-//!   grpc   http   resp   text  ──▶ Operations ──▶ storage_node::router
+//!   grpc   http   resp   text  ──▶ Operations ──▶ router
 //! ```
 
 pub mod basic_authentication;
@@ -15,7 +15,7 @@ pub mod grpc;
 pub mod http;
 pub mod operations;
 mod readiness;
-pub mod redis_commands;
+pub mod redis_calls;
 pub mod resp;
 pub mod servers;
 pub mod text;

@@ -5,17 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use instance::{Environment, Node};
 use proto::v1::credential::Kind;
 use proto::v1::grant::Right;
 use proto::v1::{Addresses, CreateTableRequest, Credential, Grant, Grants, PutUserRequest, User};
+use runtime::config::{self, Settings, ThisMachine};
+use runtime::observability::Protocol;
+use runtime::seams::clock;
+use runtime::security::access::AccessControl;
+use runtime::security::tls::Tls;
 use sha2::{Digest, Sha256};
 use state_machine::access::{AccessPolicy, SecurityMode};
-use storage_node::config::{self, Settings, ThisMachine};
-use storage_node::node::{Environment, Node};
-use storage_node::observability::Protocol;
-use storage_node::seams::clock;
-use storage_node::security::access::AccessControl;
-use storage_node::security::tls::Tls;
 use tempfile::TempDir;
 
 use crate::Operations;

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use instance::{Member, Node, ReceivedCall};
+use internal::TypedOperation;
+use proto::OperationKind;
 use proto::v1::{Failure, QueryRequest, QueryResponse, Result as OperationResult, ScanRequest, ScanResponse};
-use proto::{OperationKind, TypedOperation};
-use storage_node::admission::{Permit, RequestTurn};
-use storage_node::node::{Member, Node, ReceivedCall};
-use storage_node::observability::Protocol;
-use storage_node::router::{ClientPresence, Context};
-use storage_node::security::access::{Action, Caller};
+use router::{ClientPresence, Context};
+use runtime::admission::{Permit, RequestTurn};
+use runtime::observability::Protocol;
+use runtime::security::access::{Action, Caller};
 
 /// The wait of a large request until it may be read.
 pub type PendingTurn = BoxFuture<'static, Option<RequestTurn>>;
@@ -94,7 +95,7 @@ impl Operations {
         Ok(authorized.await_turn(table, bytes).boxed())
     }
 
-    /// Starts an operation: see [`storage_node::router::Router::begin`].
+    /// Starts an operation: see [`router::Router::begin`].
     pub fn begin(&self, context: &Context, kind: OperationKind) -> BoxFuture<'static, OperationResult> {
         match self.member() {
             Ok(member) => member.router.begin(context, kind),

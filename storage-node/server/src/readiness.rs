@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use instance::{Node, NotReady};
 use proto::v1::kv_server::SERVICE_NAME;
-use storage_node::node::{Node, NotReady};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 

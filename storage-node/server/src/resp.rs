@@ -13,13 +13,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use instance::Node;
 use parking_lot::Mutex;
 use proto::v1::Failure;
-use storage_node::node::Node;
-use storage_node::observability::Protocol;
-use storage_node::seams::clock;
-use storage_node::security::access::Action;
-use storage_node::watch::shared::SharedWatches;
+use router::watch::shared::SharedWatches;
+use runtime::observability::Protocol;
+use runtime::seams::clock;
+use runtime::security::access::Action;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

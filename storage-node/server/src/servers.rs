@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use instance::{Node, PeerService};
 use proto::v1::admin_server::AdminServer;
-use storage_node::node::{Node, PeerService};
-use storage_node::observability::Protocol;
-use storage_node::observability::waits::WaitCause;
-use storage_node::seams::network::Acceptor;
+use runtime::observability::Protocol;
+use runtime::observability::waits::WaitCause;
+use runtime::seams::network::Acceptor;
 use tokio::net::UnixListener;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::UnixListenerStream;

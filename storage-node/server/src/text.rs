@@ -23,7 +23,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use storage_node::config::NodeConfig;
+use runtime::config::NodeConfig;
 use tokio_util::sync::CancellationToken;
 
 use self::connection::{Connection, Limits};

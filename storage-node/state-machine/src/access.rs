@@ -15,10 +15,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use internal::request::RequestKind;
+use internal::{ExecuteEnvironment, PartitionRequest};
 use placement::TableName;
 use proto::admin::Permission;
-use proto::internal::{ExecuteEnvironment, PartitionRequest};
-use proto::request::RequestKind;
 use proto::v1::{Credential, Failure, Grant, User};
 use proto::{Right, failure};
 use serde::{Deserialize, Serialize};

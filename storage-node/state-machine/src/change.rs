@@ -19,8 +19,8 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use internal::ChannelMessage;
 use placement::Bucket;
-use proto::internal::ChannelMessage;
 
 use crate::item::StoredItem;
 use crate::tree_nodes::TreeNodeChange;

@@ -10,11 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use placement::{Bucket, BucketRange, PartitionId, TableId};
+use internal::backup_change::Change;
+use internal::{BackupChange, BackupTreeNodeChange, PartitionSettings, SavedHistory};
+use placement::{Bucket, BucketRange, PartitionId, TableId, convert};
 use prost::Message;
-use proto::convert;
-use proto::internal::backup_change::Change;
-use proto::internal::{BackupChange, BackupTreeNodeChange, PartitionSettings, SavedHistory};
 use proto::v1::TableRestore;
 
 use crate::change::{ChangeKind, ChangeRef, ChangeSet};

@@ -7,8 +7,8 @@
 //! The high half of the first byte is the format (1), the low half the content kind.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use commands::collection::Header;
 use proto::v1::{ContentKind, Item};
+use redis_commands::collection::Header;
 
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 1 + 8 + 8;

@@ -1,10 +1,9 @@
-//! The state machine: what the commands of a log entry do.
+//! The state machine of a partition: what the commands of a log entry do.
 //!
 //! ```text
-//!   entry ──▶ GroupState ─┬─▶ partition: items, indexes, client sessions, change history
-//!                         └─▶ meta: nodes, tables, moves, and what the scheduler does next
-//!                                  │
-//!                                  └─▶ Changes ──▶ StateEngine (RocksDB, or memory)
+//!   entry ──▶ partition: items, indexes, client sessions, change history
+//!                 │
+//!                 └─▶ Changes ──▶ StateEngine (RocksDB, or memory)
 //! ```
 //!
 //! Everything here is deterministic: time comes from the entries, and nothing reads a clock or does
@@ -15,15 +14,12 @@ pub mod access;
 pub mod change;
 pub mod delta;
 pub mod engine;
-pub mod group_state;
 pub mod incremental;
 pub mod index;
 pub mod item;
-pub mod json;
 pub mod keys;
 pub mod membership;
 pub mod memory;
-pub mod meta;
 pub mod partition;
 pub mod position;
 pub mod sizes;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use commands::rdb::AMBIGUOUS_WORD_BYTES;
 use futures::future::try_join_all;
+use redis_commands::rdb::AMBIGUOUS_WORD_BYTES;
 use tokio::sync::mpsc;
 use trilith_client::{ContentKind, Error, Page, Scan, ScanOptions, Table};
 

@@ -1,6 +1,6 @@
 //! The progress of a table's restore.
 
-use proto::restore::table_summary;
+use internal::restore::table_summary;
 use proto::v1::{RestoreProgress, TableRestore};
 use units::{show_bytes, show_ms};
 

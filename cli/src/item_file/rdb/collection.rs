@@ -3,8 +3,8 @@
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
-use commands::Kind;
-use commands::rdb::{ElementReader, RdbInput};
+use redis_commands::Kind;
+use redis_commands::rdb::{ElementReader, RdbInput};
 
 use crate::item_file::{FileItem, PartBuilder, collection_type};
 

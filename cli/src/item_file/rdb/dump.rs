@@ -7,7 +7,9 @@
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
-use commands::rdb::{ElementReader, Part, RdbInput, VALKEY_TYPE, collection_encoding, invalid, value_layout};
+use redis_commands::rdb::{
+    ElementReader, Part, RdbInput, VALKEY_TYPE, collection_encoding, invalid, value_layout,
+};
 
 use super::collection::CollectionReader;
 use crate::item_file::{FileItem, Omission, ReadError};

@@ -3,9 +3,9 @@
 use std::io;
 
 use bytes::BufMut as _;
-use commands::rdb::{CHECKSUM, CollectionEncoder, STRING, VERSION, put_length, put_text};
 use crc_fast::Digest;
 use placement::empty_key::redis_key;
+use redis_commands::rdb::{CHECKSUM, CollectionEncoder, STRING, VERSION, put_length, put_text};
 
 use super::{DATABASE, END, EXPIRY_MILLISECONDS};
 use crate::item_file::{FileItem, ItemWriter, Part, redis_type, show_key};

@@ -1,6 +1,6 @@
 //! The decisions are in `clients/contract/retry.json`: see `crate::contract_tests`.
 
-use placement::PartitionId;
+use keys::PartitionId;
 
 use super::*;
 

@@ -1,4 +1,4 @@
-// Runs jobs with asynq while nodes are killed: see e2e/tests/processes/redis_jobs.rs.
+// Runs jobs with asynq while nodes are killed: see e2e/harness/tests/processes/redis_jobs.rs.
 package main
 
 import (

@@ -1,5 +1,5 @@
 //! The decisions of a scheduler. They correspond to `next_step` and `repair_step` in
-//! `storage-node/state-machine/src/meta/moves.rs`, and to the rules in `voter_change.rs`.
+//! `storage-node/meta/src/moves.rs`, and to the rules in `voter_change.rs`.
 
 use super::ids::Ids;
 use super::{Cluster, GroupRequest, LeaderReport, MoveRecord, SchedulerAction, Stage};

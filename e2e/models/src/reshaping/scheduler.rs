@@ -1,5 +1,5 @@
 //! The decisions of a scheduler. They correspond to `advance_split` and `advance_merge` in
-//! `storage-node/src/control/scheduler/`.
+//! `storage-node/control/src/scheduler/`.
 
 use super::{Cluster, Command, Map, Part, Reshaping, Rule, SchedulerAction, Stage};
 

@@ -5,7 +5,7 @@ use anyhow::{Context as _, bail, ensure};
 use backup_store::increments::is_continuous;
 use e2e::limit::until_every;
 use e2e::watchers;
-use proto::restore::{LATEST, format_time, job_summary, table_summary};
+use internal::restore::{LATEST, format_time, job_summary, table_summary};
 use proto::v1::{
     BackupJob, BackupSource, DescribeTableRequest, GetJobRequest, RestoreClusterRequest, RestoreTableRequest,
     TableRestore,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::limit::until_every;
 use e2e::watchers;
-use proto::restore::LATEST;
+use internal::restore::LATEST;
 use proto::v1::{
     BackupSource, BackupSummary, DescribeTableRequest, DropTableRequest, ListBackupsRequest,
     RestoreTableRequest, TableOptions,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use storage_node::seams::simulation;
+use runtime::seams::simulation;
 
 use super::{ELECTION_TIMEOUT, World, simulator};
 use crate::backup_store::BackupStore;

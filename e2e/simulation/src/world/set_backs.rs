@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use proto::v1::RecoverMetadataRequest;
+use runtime::observability::Protocol;
+use runtime::seams::simulation;
+use runtime::security::access::Caller;
 use server::Operations;
-use storage_node::observability::Protocol;
-use storage_node::seams::simulation;
-use storage_node::security::access::Caller;
 
 use super::{ELECTION_TIMEOUT, World, simulator};
 use crate::backup_store::BackupStore;

@@ -24,7 +24,7 @@ fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_all_protocols
         "--runs",
         "40",
         "--log",
-        "storage_node::raft::timers=trace,simulation::world=debug,simulation::clients=debug",
+        "raft::timers=trace,simulation::world=debug,simulation::clients=debug",
     ])?;
     let pipelining =
         log.lines().filter(|line| line.contains("were pipelined") && !line.contains(" 0 entries"));

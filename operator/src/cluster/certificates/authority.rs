@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use internal::PEER_NAME;
 use issuer::{Error, Identity, Subject};
 use k8s_openapi::ByteString;
-use proto::PEER_NAME;
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crds::KVCluster;
+use internal::PEER_NAME;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
-use proto::PEER_NAME;
 
 use super::Purpose;
 use crate::cluster::objects::names;

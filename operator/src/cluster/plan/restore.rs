@@ -12,8 +12,8 @@
 //! The nodes do the work, and continue after any crash. Their last job shows how far they are, so a
 //! restarted operator continues too.
 
+use internal::restore::job_summary;
 use placement::ClusterId;
-use proto::restore::job_summary;
 use proto::v1::{BackupJob, BackupSource, JobStatus, RestoreClusterRequest, backup_job};
 
 use super::{OPERATION_REQUEUE_SECONDS, PROBLEM_REQUEUE_SECONDS, Step};

@@ -1,11 +1,10 @@
 //! Converts the backup section of the spec to node settings, and both it and the restore section to the
 //! sources of the cluster's data.
 
-use crds::KVClusterSpec;
-use crds::Switch;
 use crds::cluster::{Backup, Restore};
+use crds::{KVClusterSpec, Switch};
+use internal::restore::LATEST;
 use placement::ClusterId;
-use proto::restore::LATEST;
 use proto::v1::{BackupSource, RestoreClusterRequest};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use proto::internal::BackupIncrement;
+use internal::BackupIncrement;
 use proto::v1::TableEntry;
 
 use super::{TablePlan, Target};

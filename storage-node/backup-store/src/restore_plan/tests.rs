@@ -1,6 +1,6 @@
+use internal::{BackupFile, BackupMark, SavedHistory, TimelinePosition};
 use object_store::memory::InMemory;
 use placement::ClusterId;
-use proto::internal::{BackupFile, BackupMark, SavedHistory, TimelinePosition};
 use proto::v1::{HistorySettings, TableSettings};
 
 use super::*;

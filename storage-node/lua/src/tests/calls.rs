@@ -1,6 +1,6 @@
 //! The commands of scripts, and the cache.
 
-use commands::scripts::digest_of;
+use redis_commands::scripts::digest_of;
 
 use super::*;
 
@@ -108,16 +108,19 @@ fn a_script_neither_blocks_nor_affects_later_commands() {
     let mut server = Server::new();
     let full = Reply::Error("OOM full".into());
     let environment = Environment { no_space: Some(&full), ..MemoryStore::environment(Some(&server.engine)) };
-    let mut context = commands::Context::new(&mut server.store, environment, 0);
+    let mut context = redis_commands::Context::new(&mut server.store, environment, 0);
     context.may_block = true;
     let words = ["eval", "return redis.call('blpop', 'a', 0)", "0"].map(Bytes::from);
-    assert_eq!(context.run(commands::find(b"eval").unwrap(), &words), Ok(Reply::Null));
+    assert_eq!(context.run(redis_commands::find(b"eval").unwrap(), &words), Ok(Reply::Null));
     assert!(context.may_block && context.environment.no_space.is_some());
 }
 
 #[test]
 fn scripts_can_be_disabled() {
-    assert_eq!(MemoryStore::default().run_line("EVAL return 0"), commands::scripts::disabled().into_reply());
+    assert_eq!(
+        MemoryStore::default().run_line("EVAL return 0"),
+        redis_commands::scripts::disabled().into_reply()
+    );
 }
 
 #[test]

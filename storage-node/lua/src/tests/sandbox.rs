@@ -1,6 +1,6 @@
 //! What hostile scripts cannot do.
 
-use commands::scripts::{Invocation, Script, ScriptEngine as _};
+use redis_commands::scripts::{Invocation, Script, ScriptEngine as _};
 
 use super::*;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use storage_node::memory::{Pool, Reservation, UserId};
-use storage_node::seams::clock;
+use runtime::memory::{Pool, Reservation, UserId};
+use runtime::seams::clock;
 use tokio::time::Instant;
 
 use super::client::ClientConnection;

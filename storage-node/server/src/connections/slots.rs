@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use storage_node::memory::{Holder, Pool, Purpose, Reservation, UserId};
-use storage_node::observability::Protocol;
-use storage_node::seams::clock;
+use runtime::memory::{Holder, Pool, Purpose, Reservation, UserId};
+use runtime::observability::Protocol;
+use runtime::seams::clock;
 
 use super::client::ClientConnection;
 

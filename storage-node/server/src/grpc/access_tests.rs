@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use instance::Node;
 use proto::v1::admin_client::AdminClient;
 use proto::v1::kv_client::KvClient;
 use proto::v1::{CurrentUserRequest, GetRequest, MapRequest};
-use storage_node::node::Node;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio_stream::wrappers::UnixListenerStream;

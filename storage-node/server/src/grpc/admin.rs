@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
+use instance::{Member, Node, ReceivedCall};
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::admin::Effect;
 use proto::v1::admin_server::Admin;
 use proto::v1::{self, MapRequest, MapResponse};
-use storage_node::node::{Member, Node, ReceivedCall};
-use storage_node::router::Context;
-use storage_node::seams::clock;
-use storage_node::security::access::{Action, Caller};
+use router::Context;
+use runtime::seams::clock;
+use runtime::security::access::{Action, Caller};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 

@@ -5,13 +5,13 @@ use std::net::TcpListener as StdListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use instance::{Environment, Node, PeerService};
+use peer_network::rpc;
 use placement::Revision;
 use proto::Code;
 use proto::v1::Addresses;
-use storage_node::config::{self, Settings, ThisMachine};
-use storage_node::node::{Environment, Node, PeerService};
-use storage_node::raft::network::rpc;
-use storage_node::seams::clock;
+use runtime::config::{self, Settings, ThisMachine};
+use runtime::seams::clock;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;

@@ -12,16 +12,17 @@ use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use internal::TypedOperation;
 use prost::Message;
 use proto::v1::{
     BatchRequest, CommandRequest, CommandResponse, CopyRequest, DeleteRequest, ExistsRequest, Failure,
     GetRequest, ModifyRequest, PutRequest, QueryRequest, QueryResponse, Reason, Result as OperationResult,
     ScanRequest, ScanResponse, TxnRequest,
 };
-use proto::{OperationKind, ResultKind, TypedOperation, failure};
-use storage_node::observability::traces::Trace;
-use storage_node::router::context::{DEFAULT_TIMEOUT, TIMEOUT_HEADER, grpc_timeout};
-use storage_node::router::{Context, PagedRead};
+use proto::{OperationKind, ResultKind, failure};
+use router::context::{DEFAULT_TIMEOUT, TIMEOUT_HEADER, grpc_timeout};
+use router::{Context, PagedRead};
+use runtime::observability::traces::Trace;
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
@@ -32,7 +33,7 @@ use super::requests::{Requests, decode};
 use super::validation::{check_operation, check_scan};
 use super::{MAX_MESSAGE_BYTES, PREFIX_BYTES, no_memory, status};
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
-use crate::{Operations, redis_commands};
+use crate::{Operations, redis_calls};
 
 /// The memory of a response message in the HTTP/2 library, without its bytes.
 const FRAME_BYTES: usize = 512;
@@ -105,8 +106,7 @@ impl KvCall {
         let (request, _request_memory) = requests.single::<CommandRequest>().await?;
         let context = self.context();
         let mut reply_memory = self.memory.connection().empty_reservation();
-        let reply =
-            redis_commands::run(&self.operations, &context, request, |bytes| reply_memory.grow(bytes));
+        let reply = redis_calls::run(&self.operations, &context, request, |bytes| reply_memory.grow(bytes));
         let message = encode(&CommandResponse { reply: Some(reply.await.map_err(status)?.into()) });
         // The library of the client would reject it with a status that means that nothing was done.
         if message.len() > MAX_MESSAGE_BYTES {

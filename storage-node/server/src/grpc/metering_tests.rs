@@ -14,19 +14,19 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use instance::Node;
+use internal::{Cursor, QueryCursor};
+use json::projection::MAX_OVERLAPPING_PATHS;
 use prost::Message as _;
-use proto::internal::{Cursor, QueryCursor};
 use proto::v1::{
     BeginWatch, CreateTableRequest, IndexSettings, IndexType, Interest, PutRequest, QueryRequest,
     QueryResponse, ScanRequest, WatchResponse,
 };
-use state_machine::json::projection::MAX_OVERLAPPING_PATHS;
-use storage_node::config::MAX_KEY_SIZE;
-use storage_node::memory::Pool;
-use storage_node::node::Node;
-use storage_node::observability::Protocol;
-use storage_node::seams::simulation;
-use storage_node::watch::Watch;
+use router::watch::Watch;
+use runtime::config::MAX_KEY_SIZE;
+use runtime::memory::Pool;
+use runtime::observability::Protocol;
+use runtime::seams::simulation;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::Status;

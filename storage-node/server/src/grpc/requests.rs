@@ -23,9 +23,9 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use proto::failure;
 use proto::v1::{Failure, Limit, Reason};
-use storage_node::admission::RequestTurn;
-use storage_node::admission::fair_share::MIN_SHARED_BYTES;
-use storage_node::seams::clock;
+use runtime::admission::RequestTurn;
+use runtime::admission::fair_share::MIN_SHARED_BYTES;
+use runtime::seams::clock;
 use tokio::sync::Notify;
 use tokio::time::Sleep;
 use tonic::Status;
@@ -369,7 +369,7 @@ mod tests {
     }
 
     fn connection() -> GrpcConnection {
-        GrpcConnection::shared(storage_node::memory::Pool::new(1_400_000))
+        GrpcConnection::shared(runtime::memory::Pool::new(1_400_000))
     }
 
     fn call(connection: &GrpcConnection, first: Bytes) -> (mpsc::Sender<Bytes>, Requests) {

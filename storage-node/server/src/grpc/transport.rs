@@ -22,9 +22,9 @@ use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use proto::failure;
-use storage_node::admission::Call;
-use storage_node::router::context::{TIMEOUT_HEADER, grpc_timeout};
-use storage_node::seams::runtime;
+use router::context::{TIMEOUT_HEADER, grpc_timeout};
+use runtime::admission::Call;
+use runtime::seams::random;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -112,7 +112,7 @@ async fn serve_connection(
     let mut rebalanced = pin!(async {
         balances.notified().await;
         Box::pin(entrance.node_added()).await;
-        let delay_ms = runtime::random_between(RECONNECT_DELAY_MS.0, RECONNECT_DELAY_MS.1);
+        let delay_ms = random::between(RECONNECT_DELAY_MS.0, RECONNECT_DELAY_MS.1);
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
     });
     let short_calls = routes.connection_calls();
@@ -157,7 +157,7 @@ async fn serve_connection(
 }
 
 fn overloaded() -> Response<()> {
-    let delay_ms = runtime::random_between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
+    let delay_ms = random::between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
     status(failure::overloaded().with_retry_delay(Duration::from_millis(delay_ms))).into_http()
 }
 

@@ -12,8 +12,8 @@ use proto::v1::{
     Lifetime, ModifyRequest, Operation, PutRequest, ScanRequest, TxnRequest,
 };
 use proto::{MAX_READ_BYTES, OperationKind, failure};
+use router::watch::PROGRESS_INTERVALS_MS;
 use serde_json::value::RawValue;
-use storage_node::watch::PROGRESS_INTERVALS_MS;
 
 /// A field, by its path in the request, and what is wrong with it.
 struct Violation {

@@ -2,11 +2,10 @@
 
 use futures::stream::{self, Stream, TryStreamExt as _};
 use proto::failure;
-use proto::v1::{
-    Failure, Interest, Reason, WatchRequest, WatchResponse, watch_request::Request as WatchAction,
-};
-use storage_node::router::context::DEFAULT_TIMEOUT;
-use storage_node::watch::Watch;
+use proto::v1::watch_request::Request as WatchAction;
+use proto::v1::{Failure, Interest, Reason, WatchRequest, WatchResponse};
+use router::context::DEFAULT_TIMEOUT;
+use router::watch::Watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 

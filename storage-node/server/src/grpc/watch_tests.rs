@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use instance::Node;
 use proto::v1::interest::Which;
 use proto::v1::{
     AlterTableRequest, BeginWatch, CommandRequest, Failure, Interest, KeyRange, PutRequest, Reason,
 };
+use router::read_snapshots::MAX_SNAPSHOT_TTL;
+use router::watch::Watch;
+use runtime::observability::Protocol;
+use runtime::seams::clock;
 use state_machine::access::{Caller, Login};
 use state_machine::watch::interest::MAX_MATCH_STEPS;
-use storage_node::node::Node;
-use storage_node::observability::Protocol;
-use storage_node::router::read_snapshots::MAX_SNAPSHOT_TTL;
-use storage_node::seams::clock;
-use storage_node::watch::Watch;
 use tempfile::TempDir;
 
 use crate::node_for_tests::{self, TIMEOUT, USER};
-use crate::{Operations, redis_commands};
+use crate::{Operations, redis_calls};
 
 const TABLE: &str = "watched";
 
@@ -210,7 +210,7 @@ async fn mset(operations: &Operations, items: impl IntoIterator<Item = (String, 
     let words = items.into_iter().flat_map(|(key, bytes)| [key.into(), vec![0; bytes].into()]);
     let arguments = [Bytes::from("MSET")].into_iter().chain(words).collect();
     let request = CommandRequest { table: TABLE.to_owned(), arguments, ..CommandRequest::default() };
-    redis_commands::run(operations, &operations.context(TIMEOUT), request, |_| Ok(())).await.unwrap();
+    redis_calls::run(operations, &operations.context(TIMEOUT), request, |_| Ok(())).await.unwrap();
 }
 
 async fn put(operations: &Operations, key: String, value_bytes: usize) {

@@ -9,7 +9,7 @@ use axum::http::header;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use proto::v1::Failure;
-use storage_node::security::access::{AccessControl, Action, Caller};
+use runtime::security::access::{AccessControl, Action, Caller};
 
 use super::rest::problem::Problem;
 use super::session;

@@ -13,7 +13,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, header};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
-use storage_node::config::{AllowedHosts, NodeConfig};
+use runtime::config::{AllowedHosts, NodeConfig};
 
 use super::rest::problem::{Kind, Problem};
 

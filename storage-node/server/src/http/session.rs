@@ -17,11 +17,11 @@ use prost::Message as _;
 use proto::v1::credential::Kind;
 use proto::v1::{Credential, Failure, User};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use runtime::seams::clock::{self, WallClock};
+use runtime::seams::random;
+use runtime::security::access::{AccessControl, Caller};
 use sha2::{Digest, Sha256};
 use state_machine::access::{Login, SecurityMode};
-use storage_node::seams::clock::{self, WallClock};
-use storage_node::seams::runtime;
-use storage_node::security::access::{AccessControl, Caller};
 
 use super::rest::url::BASE64_URL;
 use crate::connections::ClientConnection;
@@ -75,7 +75,7 @@ pub fn create(login: &Login, secret: &str) -> Option<String> {
 fn encrypt(login: &Login, secret: &str, now_ms: u64) -> Option<String> {
     let expiry_ms = u128::from(now_ms) + DURATION.as_millis();
     let name_and_expiry = format!("{}:{expiry_ms}", login.name);
-    let random = runtime::random_uuid().into_bytes();
+    let random = random::uuid().into_bytes();
     let nonce = random.first_chunk::<NONCE_LEN>()?;
     let mut encrypted = secret.as_bytes().to_vec();
     let key = key(&login.credential)?;
@@ -114,7 +114,7 @@ fn key(credential: &Credential) -> Option<LessSafeKey> {
 
 #[cfg(test)]
 mod tests {
-    use storage_node::observability::Protocol;
+    use runtime::observability::Protocol;
 
     use super::*;
     use crate::node_for_tests::{SECRET, USER, access_with_user, drop_users};

@@ -5,15 +5,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::arguments::{is, parse_integer, quoted};
-use commands::reply::Reply;
 use futures::StreamExt as _;
+use instance::Node;
+use internal::{ListClientsRequest, ListClientsResponse};
 use parking_lot::Mutex;
-use proto::internal::{ListClientsRequest, ListClientsResponse};
-use storage_node::node::Node;
-use storage_node::router::ClientPresence;
-use storage_node::seams::{clock, runtime};
-use storage_node::security::access::Action;
+use redis_commands::arguments::{is, parse_integer, quoted};
+use redis_commands::reply::Reply;
+use router::ClientPresence;
+use runtime::seams::{clock, random};
+use runtime::security::access::Action;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -93,7 +93,7 @@ pub struct Registration {
 impl Default for Clients {
     fn default() -> Self {
         // JavaScript and Lua have exact integers only up to 2^53.
-        let first_id = runtime::random_between(0, 1 << 52);
+        let first_id = random::between(0, 1 << 52);
         Self { first_id, all: Mutex::default() }
     }
 }

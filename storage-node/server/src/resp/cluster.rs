@@ -11,16 +11,16 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
+use instance::Member;
 use placement::{Bucket, NodeId, PartitionId, Slot, TableId};
 use proto::v1::Failure;
-use storage_node::node::Member;
+use redis_commands::arguments::{integer, is, word};
+use redis_commands::reply::Reply;
+use redis_commands::spec::unknown_subcommand;
 
 use super::command_batch::OPERATION_TIMEOUT;
 use super::errors::CommandError;
 use super::{DEFAULT_TABLE, RespServer, table_commands};
-use commands::arguments::{integer, is, word};
-use commands::reply::Reply;
-use commands::spec::unknown_subcommand;
 
 const SLOTS: u32 = Slot::COUNT as u32;
 

@@ -13,19 +13,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::arguments::parse_integer;
-use commands::reply::{Reply, Version};
-use commands::spec::{Access, Keys, Merge};
-use commands::{Command, Spec};
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use internal::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use placement::PartitionId;
 use proto::failure;
-use proto::internal::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use proto::v1::Failure;
-use storage_node::router::Context;
-use storage_node::seams::clock;
-use storage_node::seams::simulation::{self, Rule};
+use redis_commands::arguments::parse_integer;
+use redis_commands::reply::{Reply, Version};
+use redis_commands::spec::{Access, Keys, Merge};
+use redis_commands::{Command, Spec};
+use router::Context;
+use runtime::seams::clock;
+use runtime::seams::simulation::{self, Rule};
 
 use super::command_recorder::CommandRecorder;
 use super::errors::CommandError;
@@ -36,7 +36,7 @@ use super::tracking::Tracking;
 use crate::Operations;
 use crate::connection_memory::ConnectionMemory;
 use crate::connections::ALLOWANCE_BYTES;
-use crate::redis_commands::size_of_words;
+use crate::redis_calls::size_of_words;
 
 /// Timeout of one attempt to look up or create a table.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);

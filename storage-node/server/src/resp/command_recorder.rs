@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use commands::Reply;
-use storage_node::node::Node;
-use storage_node::observability::metrics::commands::{Calls, CommandMetrics, TableCommands};
+use instance::Node;
+use redis_commands::Reply;
+use runtime::observability::metrics::commands::{Calls, CommandMetrics, TableCommands};
 
 /// A connection keeps the metrics of this many commands at hand.
 const MAX_RECENT_COMMANDS: usize = 8;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::Reply;
-use commands::arguments::{is, rest, word};
-use proto::latencies;
-use storage_node::observability::metrics::commands::TableCommands;
-use storage_node::security::access::Action;
+use internal::latencies;
+use redis_commands::Reply;
+use redis_commands::arguments::{is, rest, word};
+use runtime::observability::metrics::commands::TableCommands;
+use runtime::security::access::Action;
 
 use super::{RespServer, command_table};
 

@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use commands::spec::{Access, Index, Keys};
-use commands::{Command, Spec};
+use redis_commands::spec::{Access, Index, Keys};
+use redis_commands::{Command, Spec};
 
 use self::ConnectionCommand as C;
 use super::subscriptions::SubscriptionKind::{self, Channel, Pattern, Shard};
@@ -202,7 +202,7 @@ impl ConnectionCommand {
 /// Finds a command by its name, ignoring case. The interpreter has some of the connection's commands too, for
 /// scripts.
 pub fn find(name: &Bytes) -> Option<CommandEntry> {
-    match commands::find(name) {
+    match redis_commands::find(name) {
         Some(command) if command.keys != Keys::None => Some(CommandEntry::Keys(command)),
         keyless => BY_NAME.find(name).map(CommandEntry::Connection).or(keyless.map(CommandEntry::Keys)),
     }
@@ -211,7 +211,7 @@ pub fn find(name: &Bytes) -> Option<CommandEntry> {
 /// All commands, sorted by name.
 pub fn all() -> Vec<Spec> {
     let mut all: Vec<Spec> =
-        COMMANDS.iter().map(Spec::declaration).chain(commands::all().map(Spec::declaration)).collect();
+        COMMANDS.iter().map(Spec::declaration).chain(redis_commands::all().map(Spec::declaration)).collect();
     all.sort_by_key(|spec| spec.name);
     all.dedup_by_key(|spec| spec.name);
     all

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::arguments::{is, quoted, rest};
-use commands::events::EventFlags;
-use commands::{Reply, glob};
 use proto::v1::{ChangeSettingsRequest, SettingUpdate};
-use storage_node::observability::slow::MAX_RECENT;
-use storage_node::security::access::Action;
+use redis_commands::arguments::{is, quoted, rest};
+use redis_commands::events::EventFlags;
+use redis_commands::{Reply, glob};
+use runtime::observability::slow::MAX_RECENT;
+use runtime::security::access::Action;
 
 use super::RespServer;
 use super::command_batch::OPERATION_TIMEOUT;

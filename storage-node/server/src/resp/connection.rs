@@ -14,9 +14,10 @@ use bytes::{Bytes, BytesMut};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use proto::failure;
 use proto::v1::Failure;
-use storage_node::admission::UNANNOUNCED_REQUEST_BYTES;
-use storage_node::admission::fair_share::MIN_SHARED_BYTES;
-use storage_node::router::ClientPresence;
+use redis_commands::reply::{Reply, Version};
+use router::ClientPresence;
+use runtime::admission::UNANNOUNCED_REQUEST_BYTES;
+use runtime::admission::fair_share::MIN_SHARED_BYTES;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::yield_now;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +29,6 @@ use super::session::Session;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 use crate::connections::{ALLOWANCE_BYTES, ConnectionPermit, Duplex, MemoryLimitReached};
 use crate::operations::PendingTurn;
-use commands::reply::{Reply, Version};
 
 /// The most requests that are parsed before they are executed.
 const MAX_PARSED_REQUESTS: usize = 1000;
@@ -109,7 +109,8 @@ struct Connection {
 
 /// The memory of a request while it runs. A command such as MGET may become one for each key.
 fn memory_of(request: &Request) -> usize {
-    let command = request.first().filter(|_| request.len() > FEW_WORDS).and_then(|name| commands::find(name));
+    let command =
+        request.first().filter(|_| request.len() > FEW_WORDS).and_then(|name| redis_commands::find(name));
     let parts = command
         .filter(|command| command.merge.is_some())
         .map_or(0, |command| command.keys.of(request).count());
@@ -390,7 +391,7 @@ mod session_tests;
 mod tests {
     use std::sync::Arc;
 
-    use storage_node::observability::Protocol;
+    use runtime::observability::Protocol;
     use tempfile::TempDir;
     use tokio::io::DuplexStream;
 

@@ -5,9 +5,8 @@
 
 use proto::failure::Redis;
 use proto::v1::{Failure, Reason};
-use storage_node::seams::simulation::{self, Rule};
-
-use commands::reply::Reply;
+use redis_commands::reply::Reply;
+use runtime::seams::simulation::{self, Rule};
 
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 const CROSS_SLOT_REMEDIES: &str =
@@ -74,8 +73,8 @@ impl From<Reply> for CommandError {
     }
 }
 
-impl From<commands::Error> for CommandError {
-    fn from(error: commands::Error) -> Self {
+impl From<redis_commands::Error> for CommandError {
+    fn from(error: redis_commands::Error) -> Self {
         Self::Reply(error.into_reply())
     }
 }

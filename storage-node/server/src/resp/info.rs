@@ -4,14 +4,14 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::arguments::{is, rest};
-use commands::reply::Reply;
 use futures::future::join_all;
 use proto::Right;
-use storage_node::observability::Protocol;
-use storage_node::observability::metrics::process;
-use storage_node::seams::clock;
-use storage_node::security::access::Action;
+use redis_commands::arguments::{is, rest};
+use redis_commands::reply::Reply;
+use runtime::observability::Protocol;
+use runtime::observability::metrics::process;
+use runtime::seams::clock;
+use runtime::security::access::Action;
 
 use super::command_statistics::{self, CommandTotals};
 use super::{REDIS_VERSION, RespServer, databases};

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use placement::{Table, TableId};
-use storage_node::router::Context;
-use storage_node::router::whole_table::{Counting, ItemCount};
-use storage_node::seams::clock;
-use storage_node::security::access::Caller;
+use router::Context;
+use router::whole_table::{Counting, ItemCount};
+use runtime::seams::clock;
+use runtime::security::access::Caller;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use internal::ScanPage;
 use parking_lot::Mutex;
 use placement::TableId;
-use proto::internal::ScanPage;
 use proto::v1::Failure;
-use storage_node::router::whole_table::FromKey;
-use storage_node::seams::runtime;
+use router::whole_table::FromKey;
+use runtime::seams::random;
 
 /// A call chooses from this many keys.
 pub const SAMPLE_KEYS: u64 = 64;
@@ -51,7 +51,7 @@ impl RandomKeys {
 }
 
 pub fn random_index(length: usize) -> usize {
-    runtime::random_between(0, length.saturating_sub(1) as u64) as usize
+    random::between(0, length.saturating_sub(1) as u64) as usize
 }
 
 #[cfg(test)]
@@ -62,7 +62,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_keys_are_chosen_about_equally_often() {
-        runtime::seed_randomness(1);
+        random::seed(1);
         for count in [3, 65, 500] {
             let keys: Vec<Bytes> = (0..count).map(|number| format!("{number:03}").into()).collect();
             let read_sample = |from| {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::FutureExt as _;
 use proto::v1::Failure;
-use storage_node::router::ClientPresence;
-use storage_node::seams::clock;
+use router::ClientPresence;
+use runtime::seams::clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
 
@@ -229,7 +229,7 @@ impl ReplyTarget<'_> {
 mod tests {
     use std::time::Duration;
 
-    use storage_node::observability::Protocol;
+    use runtime::observability::Protocol;
 
     use super::*;
     use crate::connection_memory::ConnectionMemory;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use proto::v1::{Failure, Reason};
-use storage_node::seams::simulation::Rule;
-use storage_node::seams::{clock, runtime};
+use runtime::seams::simulation::Rule;
+use runtime::seams::{clock, random};
 use tokio::time::Instant;
 
 use super::errors::CommandError;
@@ -32,7 +32,7 @@ impl Retries {
     /// Waits until the command may run again after this error. Returns the final error if it may not.
     pub async fn wait(&mut self, operations: &Operations, error: CommandError) -> Result<(), CommandError> {
         let CommandError::Transient(failure) = error else { return Err(error) };
-        let jitter = Duration::from_millis(runtime::random_between(MIN_JITTER_MS, MAX_JITTER_MS));
+        let jitter = Duration::from_millis(random::between(MIN_JITTER_MS, MAX_JITTER_MS));
         let retry_at = clock::now() + failure.retry_delay().unwrap_or_default().min(self.timeout) + jitter;
         // A rate limit only slows a client down. A new connection would not help it.
         if matches!(failure.reason(), Reason::RateLimit | Reason::RateQuota) {

@@ -1,11 +1,11 @@
 //! SCRIPT, which manages the cache of scripts. EVAL is a command of the interpreter.
 
 use bytes::Bytes;
-use commands::Reply;
-use commands::arguments::{is, rest, word};
-use commands::spec::unknown_subcommand;
 use futures::future::join_all;
-use storage_node::security::access::Action;
+use redis_commands::Reply;
+use redis_commands::arguments::{is, rest, word};
+use redis_commands::spec::unknown_subcommand;
+use runtime::security::access::Action;
 
 use super::RespServer;
 use super::errors::CommandError;

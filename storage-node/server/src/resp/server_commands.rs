@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use commands::arguments::{integer, is, quoted, word};
-use commands::spec::{Access, Keys, unknown_subcommand};
-use commands::{Error, Spec, sort_target};
-use storage_node::security::access::Action;
+use redis_commands::arguments::{integer, is, quoted, word};
+use redis_commands::reply::Reply;
+use redis_commands::spec::{Access, Keys, unknown_subcommand};
+use redis_commands::{Error, Spec, sort_target};
+use runtime::security::access::Action;
 
 use super::clients::Client;
 use super::command_batch::OPERATION_TIMEOUT;
 use super::command_table::{self, CommandEntry};
 use super::errors::CommandError;
 use super::{REDIS_VERSION, RespServer};
-use commands::reply::Reply;
 
 /// The most names in COMMAND INFO. The reply to a name takes far more memory than the name.
 const MAX_COMMAND_NAMES: usize = 1_000;

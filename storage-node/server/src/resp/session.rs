@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use commands::Error;
-use commands::arguments::{integer, is, quoted, word};
-use commands::reply::{Reply, Version};
-use commands::spec::unknown_command;
-use proto::internal::WatchedKey;
+use internal::WatchedKey;
 use proto::v1::Failure;
+use redis_commands::Error;
+use redis_commands::arguments::{integer, is, quoted, word};
+use redis_commands::reply::{Reply, Version};
+use redis_commands::spec::unknown_command;
+use runtime::seams::clock;
+use runtime::seams::simulation::Rule;
+use runtime::security::access::Caller;
 use state_machine::access::AccessPolicy;
-use storage_node::seams::clock;
-use storage_node::seams::simulation::Rule;
-use storage_node::security::access::Caller;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -1,12 +1,12 @@
 //! SLOWLOG: the Redis commands among the slow operations of all nodes.
 
 use bytes::Bytes;
-use commands::Reply;
-use commands::arguments::{is, parse_integer, rest, word};
 use futures::StreamExt as _;
-use proto::internal::ResetSlowLogRequest;
+use internal::ResetSlowLogRequest;
 use proto::v1::{ListSlowOperationsRequest, SlowOperation};
-use storage_node::security::access::Action;
+use redis_commands::Reply;
+use redis_commands::arguments::{is, parse_integer, rest, word};
+use runtime::security::access::Action;
 
 use super::RespServer;
 use super::command_batch::OPERATION_TIMEOUT;
@@ -28,7 +28,7 @@ pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, Comm
             Some(count @ -1..) => usize::try_from(count).unwrap_or(usize::MAX),
             _ => return Err(CommandError::new("count should be greater than or equal to -1")),
         },
-        _ => return Err(commands::Error::arity("slowlog|get").into()),
+        _ => return Err(redis_commands::Error::arity("slowlog|get").into()),
     };
     let context = server.operations.context(OPERATION_TIMEOUT);
     let listed = server.operations.admin(&context, ListSlowOperationsRequest::default()).await?;
@@ -61,9 +61,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use proto::internal::{CommandLine, ExecuteRequest};
+    use internal::{CommandLine, ExecuteRequest};
     use proto::v1::Reason;
-    use storage_node::observability::Protocol;
+    use runtime::observability::Protocol;
 
     use crate::Operations;
     use crate::node_for_tests::{self, TIMEOUT};

@@ -1,22 +1,22 @@
 //! The subscriptions of a Redis connection. They belong to the table that was selected at the first one.
 //!
 //! ```text
-//!   publishers ─▶ storage_node::pub_sub ─▶ queue ─────────┬─▶ connection
+//!   publishers ─▶ pub_sub ─▶ queue ─────────┬─▶ connection
 //!   writes ─────▶ table watches ─────────▶ notifier ──────┘
 //! ```
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use commands::glob::Pattern;
-use commands::reply::{Reply, Version};
 use futures::future::OptionFuture;
-pub use proto::internal::SubscriptionKind;
+use instance::Node;
+pub use internal::SubscriptionKind;
+use pub_sub::{Message, MessageWatch, Subscriber, TooManyPatterns};
+use redis_commands::glob::Pattern;
+use redis_commands::reply::{Reply, Version};
+use runtime::memory::Claim;
+use runtime::security::access::{Action, Caller};
 use state_machine::access::AccessPolicy;
-use storage_node::memory::Claim;
-use storage_node::node::Node;
-use storage_node::pub_sub::{Message, MessageWatch, Subscriber, TooManyPatterns};
-use storage_node::security::access::{Action, Caller};
 use tokio::sync::watch;
 
 use self::notifications::gets_notifications;

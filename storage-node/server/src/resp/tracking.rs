@@ -15,18 +15,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use commands::Reply;
 use futures::FutureExt as _;
 use futures::future::select_all;
+use internal::KeyAccess;
 use parking_lot::Mutex;
 use placement::{Table, TableId};
 use proto::Right;
-use proto::internal::KeyAccess;
 use proto::v1::{Failure, Reason};
+use redis_commands::Reply;
+use router::watch::shared::SharedWatch;
+use runtime::memory::{Purpose, UserId};
+use runtime::security::access::Action;
 use state_machine::access::AccessPolicy;
-use storage_node::memory::{Purpose, UserId};
-use storage_node::security::access::Action;
-use storage_node::watch::shared::SharedWatch;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

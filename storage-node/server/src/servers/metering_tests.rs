@@ -16,10 +16,10 @@ mod writes;
 
 use std::time::Duration;
 
+use router::read_snapshots::MAX_SNAPSHOT_TTL;
+use runtime::observability::Protocol;
+use runtime::seams::simulation;
 use state_machine::partition::execution::GROWTH_ALLOWANCE_BYTES;
-use storage_node::observability::Protocol;
-use storage_node::router::read_snapshots::MAX_SNAPSHOT_TTL;
-use storage_node::seams::simulation;
 
 use self::cluster::{Cluster, Memory, NODES, PARTITIONS};
 use self::connection::{Connection, Observation, Reading, Request};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::BufMut;
 use futures::future::OptionFuture;
-use storage_node::seams::clock;
+use runtime::seams::clock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -16,18 +16,18 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
+use internal::TypedOperation;
 use proto::v1::{
     BatchRequest, DeleteRequest, DeleteResponse, Failure, GetRequest, PutRequest, Result as OperationResult,
 };
-use proto::{OperationKind, ResultKind, TypedOperation, failure};
-use storage_node::admission::RequestTurn;
+use proto::{OperationKind, ResultKind, failure};
+use runtime::admission::RequestTurn;
 
-use super::cluster;
 use super::command::Command;
 use super::line::escaped_len;
-use super::range;
 use super::response::{self, Code, NOT_FOUND, OK, PONG};
 use super::store::Store;
+use super::{cluster, range};
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 use crate::operations::PendingTurn;
 

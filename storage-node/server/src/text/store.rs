@@ -12,8 +12,8 @@ use proto::v1::{
     Failure, Result as OperationResult, ScanRequest, ScanResponse, StatusRequest, StatusResponse,
 };
 use proto::{OperationKind, failure};
-use storage_node::admission::UNANNOUNCED_REQUEST_BYTES;
-use storage_node::security::access::Caller;
+use runtime::admission::UNANNOUNCED_REQUEST_BYTES;
+use runtime::security::access::Caller;
 
 use super::command::Secret;
 use crate::Operations;

@@ -13,8 +13,8 @@ use proto::v1::{
     ScanRequest, ScanResponse, StatusResponse,
 };
 use proto::{OperationKind, ResultKind, failure};
-use storage_node::observability::Protocol;
-use storage_node::seams::clock;
+use runtime::observability::Protocol;
+use runtime::seams::clock;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;

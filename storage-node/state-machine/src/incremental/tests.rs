@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
+use internal::{Absorb, ClearRequest, Configure, Freeze, PartitionRequest, Split, TrimHistory, command};
 use placement::BucketCount;
 use proptest::prelude::*;
-use proto::internal::{
-    Absorb, ClearRequest, Configure, Freeze, PartitionRequest, Split, TrimHistory, command,
-};
 use proto::v1::{BatchRequest, DeleteRequest, GetRequest, HistorySettings, Item, PutRequest, TableSettings};
 
 use super::*;

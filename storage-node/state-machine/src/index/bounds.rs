@@ -1,9 +1,10 @@
 //! The ranges of encoded values that a query selects.
 
 use bytes::Bytes;
+use internal::EncodedRange;
 use placement::after_prefix;
-use proto::internal::EncodedRange;
-use proto::v1::{IndexRange, IndexType, query_request::Which};
+use proto::v1::query_request::Which;
+use proto::v1::{IndexRange, IndexType};
 
 use super::definition::{Definition, type_name};
 use super::value::{ALL_MISSING, ALL_PRESENT, MAX_STRING_BYTES, Value, string_prefix};
@@ -130,9 +131,8 @@ fn prefixed(prefix: &[u8]) -> ValueRange {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proto::v1::{IndexSettings, IndexValues};
-
     use proto::v1::query_request::Missing;
+    use proto::v1::{IndexSettings, IndexValues};
 
     use super::*;
 

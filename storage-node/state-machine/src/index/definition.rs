@@ -1,8 +1,7 @@
 //! The definition of an index, parsed from its settings.
 
+use json::path::{Path, Step};
 use proto::v1::{IndexSettings, IndexType};
-
-use crate::json::path::{Path, Step};
 
 /// Limit on the indexes of a table. Each write maintains all of them.
 pub const MAX_INDEXES: usize = 16;

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 
+use json::path::Step;
+use json::text::Json;
 use proto::v1::IndexType;
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::definition::Definition;
 use super::value::Value;
-use crate::json::path::Step;
-use crate::json::text::Json;
 
 /// Limit on the values of an item in one index.
 pub const MAX_VALUES: usize = 64;

@@ -1,7 +1,7 @@
 //! Results of commands.
 
 use bytes::Bytes;
-use proto::internal::PartitionResponse;
+use internal::PartitionResponse;
 
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq)]

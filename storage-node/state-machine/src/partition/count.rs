@@ -3,7 +3,7 @@
 //! Limits are numbers of items and of bytes; 0: no limit.
 
 use bytes::Bytes;
-use proto::internal::ScanPage;
+use internal::ScanPage;
 
 use super::descriptor::Descriptor;
 use super::overlay::damaged;

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, TableId};
 use prost::Message;
-use proto::internal;
 
 use super::layout::{ItemLayout, ItemOrder, SHARED_BUCKET};
 use crate::engine::StateEngine;

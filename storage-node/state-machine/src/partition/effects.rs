@@ -4,23 +4,21 @@
 //! requests again. Otherwise a replica decides nothing. It only derives the indexes, the expiry index and the history.
 
 use bytes::Bytes;
+use internal::effects::Base;
+use internal::item_write::Kind;
+use internal::{ChannelMessage, ClearBuckets, Effects, ItemWrite, MessagePosition, MessageWrite};
 use placement::Bucket;
-use proto::internal::effects::Base;
-use proto::internal::item_write::Kind;
-use proto::internal::{ChannelMessage, ClearBuckets, Effects, ItemWrite, MessagePosition, MessageWrite};
 use proto::v1::ContentKind;
 
 use super::command_result::CommandResult;
 use super::indexes::{PartitionView, Replacement};
-use super::overlay::PendingItems;
-use super::overlay::damaged;
+use super::overlay::{PendingItems, damaged};
 use super::state::PartitionState;
 use crate::change::{ChangeKind, StoredChange};
-use crate::delta;
 use crate::engine::{StateResult, StateView};
 use crate::item::{BadItem, StoredItem};
-use crate::keys;
 use crate::tree_nodes::StoredTreeNodes;
+use crate::{delta, keys};
 
 impl PartitionState {
     /// `last_effects` is the id of the effects that the previous entry has applied, or 0. None: this program does
@@ -238,6 +236,6 @@ impl PartitionState {
 /// How many blocked clients a changed collection can serve. All of them may read a stream.
 fn wake_count(write: &ItemWrite) -> Option<u64> {
     let content = Some(write.content()).filter(|content| content.is_collection())?;
-    let header = commands::collection::Header::of(&write.value)?;
+    let header = redis_commands::collection::Header::of(&write.value)?;
     Some(if content == ContentKind::Stream { u64::MAX } else { header.length })
 }

@@ -11,9 +11,9 @@
 
 use std::time::Duration;
 
-use commands::scripts::ScriptEngine;
+use internal::PubSubChannel;
 use placement::Bucket;
-use proto::internal::PubSubChannel;
+use redis_commands::scripts::ScriptEngine;
 
 pub use self::draft::EffectSize;
 pub use self::evaluator::{Bounds, EvaluatedEntry, Evaluator, PinnedPartition};

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use internal::{HistoryFloor, HistoryFloors, PartitionSettings};
 use placement::{Bucket, BucketRange, PartitionId};
 use prost::Message;
-use proto::internal::{HistoryFloor, HistoryFloors, PartitionSettings};
 use proto::v1::HistorySettings;
 use proto::v1::history_settings::Keep;
 
@@ -332,7 +332,7 @@ pub fn floors_of(group: PartitionId, state: &dyn StateView) -> StateResult<Vec<F
         |why: String| StateError::Damaged { what: format!("the history floors of partition {group}"), why };
     let known = HistoryFloors::decode(bytes).map_err(|error| damaged(error.to_string()))?;
     let floor = |floor: &HistoryFloor| {
-        let buckets = proto::convert::bucket_range(floor.first_bucket, floor.last_bucket)
+        let buckets = placement::convert::bucket_range(floor.first_bucket, floor.last_bucket)
             .map_err(|error| damaged(error.to_string()))?;
         Ok(Floor { buckets, kept_after: floor.kept_after })
     };

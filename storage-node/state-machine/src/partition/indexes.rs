@@ -14,13 +14,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use internal::index_record::State;
+use internal::{IndexRecord, IndexReport};
 use placement::slot::partition_key;
 use placement::{Bucket, BucketRange, PartitionId};
 use prost::Message;
 use proto::failure;
-use proto::internal::index_record::State;
-use proto::internal::{IndexRecord, IndexReport};
-use proto::v1::{Failure, Limit, OverLimit, Reason, TableSettings, error_detail::Detail, index_status};
+use proto::v1::error_detail::Detail;
+use proto::v1::{Failure, Limit, OverLimit, Reason, TableSettings, index_status};
 
 use self::build::MergeProgress;
 use super::descriptor::Descriptor;

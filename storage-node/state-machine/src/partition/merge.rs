@@ -13,8 +13,8 @@
 //! entries of a frozen partition change nothing. The counter and the clock continue from the
 //! greater value, so that versions, resume tokens and deadlines of both partitions stay valid.
 
+use internal::{Absorb, Command, Freeze, PartitionSettings, Thaw, command};
 use placement::{Bucket, BucketRange, Epoch, PartitionId};
-use proto::internal::{Absorb, Command, Freeze, PartitionSettings, Thaw, command};
 
 use super::command_result::CommandResult;
 use super::descriptor::Descriptor;

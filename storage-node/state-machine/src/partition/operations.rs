@@ -1,7 +1,8 @@
 //! The rules and failures that native reads and writes share.
 
-use proto::internal::PartitionResponse;
-use proto::v1::{Failure, Limit, OverLimit, Reason, WrongEpoch, error_detail::Detail};
+use internal::PartitionResponse;
+use proto::v1::error_detail::Detail;
+use proto::v1::{Failure, Limit, OverLimit, Reason, WrongEpoch};
 
 /// Limit on the bytes of values that one batch or transaction may read.
 pub const MAX_OPERATION_READ_BYTES: usize = proto::MAX_READ_BYTES as usize;

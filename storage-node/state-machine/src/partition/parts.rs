@@ -1,11 +1,11 @@
 //! Reads of parts of JSON values, selected by paths.
 
 use bytes::Bytes;
+use json::projection::{Projection, ProjectionError};
 use proto::failure;
 use proto::v1::{ContentKind, Failure, GetRequest, Item, Reason};
 
 use crate::item::StoredItem;
-use crate::json::projection::{Projection, ProjectionError};
 
 /// Limit on the bytes that the paths of one read may scan. Each step of a path scans what the step
 /// before it selected.

@@ -1,15 +1,14 @@
 //! JSON patches of items.
 
 use bytes::Bytes;
+use json::json_patch::JsonPatch;
+use json::merge_patch;
+use json::patch::PatchError;
+use json::text::Json;
+use json::tree::{MAX_TREE_BYTES, max_tree_bytes};
 use proto::failure;
 use proto::v1::modify_request::Change;
 use proto::v1::{Failure, Reason};
-
-use crate::json::json_patch::JsonPatch;
-use crate::json::merge_patch;
-use crate::json::patch::PatchError;
-use crate::json::text::Json;
-use crate::json::tree::{MAX_TREE_BYTES, max_tree_bytes};
 
 /// A valid patch.
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 //! several values and for long strings: there the item itself is read.
 
 use bytes::Bytes;
-use proto::internal::{IndexHit, IndexPage, IndexPageRequest, IndexPosition};
+use internal::{IndexHit, IndexPage, IndexPageRequest, IndexPosition};
 use proto::v1::{ContentKind, Item};
 
 use super::descriptor::Descriptor;

@@ -1,7 +1,7 @@
 //! Reads of a partition's items. They do not go through the log.
 
 use bytes::Bytes;
-use proto::internal::{ScanPage, ScanPageRequest};
+use internal::{ScanPage, ScanPageRequest};
 
 use super::descriptor::Descriptor;
 use super::ordered_keys::OrderedKeys;

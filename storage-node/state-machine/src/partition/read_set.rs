@@ -4,10 +4,11 @@
 //! lacks a key, or has one too many, costs only time.
 
 use bytes::Bytes;
+use internal::command::Command;
+use internal::{CommandBatch, ExecuteRequest, PartitionRequest};
 use placement::empty_key::stored_key;
 use prost::Message as _;
 use proto::OperationKind;
-use proto::internal::{CommandBatch, ExecuteRequest, PartitionRequest, command::Command};
 
 use super::execution::{keys_of, rehearse};
 use super::overlay::read_item;

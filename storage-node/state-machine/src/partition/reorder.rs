@@ -4,7 +4,7 @@
 //! until the replica has published the new one.
 
 use bytes::Bytes;
-use proto::internal::Reorder;
+use internal::Reorder;
 
 use super::layout::{ItemOrder, SHARED_BUCKET};
 use super::{Descriptor, PartitionState};

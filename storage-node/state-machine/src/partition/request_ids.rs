@@ -14,8 +14,8 @@
 use std::collections::HashMap;
 
 use bytes::{Buf, Bytes};
+use internal::{RequestIdWrite, Retry};
 use placement::{Bucket, TableId};
-use proto::internal::{RequestIdWrite, Retry};
 
 use super::progress::Progress;
 use super::sessions::Verdict;

@@ -4,14 +4,14 @@
 //! a limited amount of work. It then reports the last key that was examined.
 
 use bytes::Bytes;
+use internal::ScanPageRequest;
+use json::filter::Filter;
+use json::projection::{Projection, ProjectionError};
 use proto::failure;
-use proto::internal::ScanPageRequest;
 use proto::v1::{ContentKind, Failure};
 
 use super::parts;
 use crate::item::StoredItem;
-use crate::json::filter::Filter;
-use crate::json::projection::{Projection, ProjectionError};
 
 /// Limit on the items that one partition examines for a page.
 const MAX_PAGE_ITEMS: u64 = 10_000;

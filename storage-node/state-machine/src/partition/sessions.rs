@@ -24,12 +24,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use internal::{PartitionResponse, Retry, Session, StoredResponse};
 use parking_lot::Mutex;
 use placement::PartitionId;
 use prost::Message;
 use proto::MAX_SESSION_RESPONSES;
-use proto::internal::{PartitionResponse, Retry, Session, StoredResponse};
-use proto::v1::{Failure, OutcomeUnknown, Reason, error_detail::Detail};
+use proto::v1::error_detail::Detail;
+use proto::v1::{Failure, OutcomeUnknown, Reason};
 
 pub use self::pending::PendingSessions;
 use crate::engine::Changes;

@@ -15,9 +15,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use internal::{Origin, Split};
 use placement::{Bucket, BucketRange, Epoch, PartitionId, Replica};
 use prost::Message;
-use proto::internal::{Origin, Split};
 
 use super::descriptor::Descriptor;
 use super::layout::ItemOrder;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::scripts::ScriptEngine;
+use internal::{Command, CommandBatch, command};
 use prost::Message;
-use proto::internal::{Command, CommandBatch, command};
+use redis_commands::scripts::ScriptEngine;
 
 use super::execution::{
     Bounds, EvaluatedEntry, Evaluator, Host, Interruption, PinnedPartition, Proposal, Tier, WriteRequest,

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use internal::{BuildIndex, Command, CommandBatch, IndexReport, PartitionSettings, command};
 use placement::PartitionId;
 use prost::Message;
-use proto::internal::{BuildIndex, Command, CommandBatch, IndexReport, PartitionSettings, command};
 
 use super::command_result::CommandResult;
 use super::descriptor::Descriptor;

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use json::schema::Schema;
+use json::text::Json;
 use parking_lot::Mutex;
 use placement::TableId;
 use proto::v1::{Failure, Reason, TableSettings, value_settings};
-
-use crate::json::schema::Schema;
-use crate::json::text::Json;
 
 /// A constraint on values.
 #[derive(Debug, Clone, Default)]

@@ -36,8 +36,8 @@ impl PartitionState {
 
 #[cfg(test)]
 mod tests {
-    use proto::TypedOperation as _;
-    use proto::internal::{Freeze, SkipVersions, Thaw, command::Command};
+    use internal::command::Command;
+    use internal::{Freeze, SkipVersions, Thaw, TypedOperation as _};
     use proto::v1::PutRequest;
 
     use crate::partition::state::tests::{Fixture, fixture};

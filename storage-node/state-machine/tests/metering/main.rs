@@ -19,12 +19,12 @@ mod table;
 use std::collections::BTreeSet;
 
 use arguments::{Arguments, Shape};
+use internal::{BatchPosition, PartitionRequest, Retry};
+use json::schema::Schema;
+use json::text::Json;
 use placement::PartitionId;
-use proto::internal::{BatchPosition, PartitionRequest, Retry};
 use serde_json::json;
 use state_machine::engine::Changes;
-use state_machine::json::schema::Schema;
-use state_machine::json::text::Json;
 use state_machine::partition::execution::GROWTH_ALLOWANCE_BYTES;
 use state_machine::partition::sessions::Sessions;
 use table::{Outcome, Table};

@@ -1,8 +1,8 @@
 //! Native operations: alone, and repeated in batches and transactions.
 
 use bytes::Bytes;
+use internal::{ClearRequest, PartitionRequest};
 use proto::OperationKind;
-use proto::internal::{ClearRequest, PartitionRequest};
 use proto::v1::compare::That;
 use proto::v1::lifetime::Lasts;
 use proto::v1::modify_request::Change;

@@ -1,9 +1,9 @@
 //! Redis commands from their syntax in `syntax.txt`.
 
 use bytes::Bytes;
-use commands::memory::MemoryStore;
-use commands::{Reply, rdb};
-use proto::internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, PartitionRequest};
+use internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, PartitionRequest};
+use redis_commands::memory::MemoryStore;
+use redis_commands::{Reply, rdb};
 use state_machine::partition::execution;
 
 use crate::Generator;
@@ -15,10 +15,11 @@ pub const KEYS: [&str; 6] = ["$S", "$H", "$L", "$T", "$Z", "$X"];
 
 /// The names of all commands and subcommands.
 pub fn declared() -> Vec<String> {
-    let names = commands::all().chain([&execution::WATCH]).flat_map(|command| match command.subcommands {
-        [] => vec![command.name.to_owned()],
-        all => all.iter().map(|(name, _)| format!("{} {name}", command.name)).collect(),
-    });
+    let names =
+        redis_commands::all().chain([&execution::WATCH]).flat_map(|command| match command.subcommands {
+            [] => vec![command.name.to_owned()],
+            all => all.iter().map(|(name, _)| format!("{} {name}", command.name)).collect(),
+        });
     names.collect()
 }
 
@@ -73,7 +74,7 @@ pub fn expand(syntax: &str, arguments: &mut Arguments) -> Vec<Bytes> {
 fn generator(syntax: String) -> Generator {
     let words: Vec<&str> = syntax.split(' ').collect();
     let has_subcommands =
-        commands::find(words[0].as_bytes()).is_some_and(|command| !command.subcommands.is_empty());
+        redis_commands::find(words[0].as_bytes()).is_some_and(|command| !command.subcommands.is_empty());
     Generator {
         name: words[..=usize::from(has_subcommands)].join(" "),
         syntax: syntax.clone(),

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use allocation_counter::AllocationInfo;
+use internal::command::Command;
+use internal::{Configure, OperationEnvironment, PartitionRequest, PartitionResponse};
 use placement::{Bucket, BucketCount, BucketRange, PartitionId, TableId};
 use proto::MAX_READ_BYTES;
-use proto::internal::command::Command;
-use proto::internal::{Configure, OperationEnvironment, PartitionRequest, PartitionResponse};
 use proto::v1::{ContentKind, Failure, HistorySettings, IndexSettings, Reason, TableSettings};
 use state_machine::change::ChangeSet;
 use state_machine::engine::{Changes, StateEngine, StateView};

@@ -1,9 +1,9 @@
 //! The model of some keys in one partition, which only one connection writes.
 
 use anyhow::{bail, ensure};
-use commands::memory::MemoryStore;
-use commands::reply::Version;
 use e2e::redis::Reply;
+use redis_commands::memory::MemoryStore;
+use redis_commands::reply::Version;
 
 use super::generator;
 

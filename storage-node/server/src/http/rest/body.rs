@@ -9,11 +9,11 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use proto::Right;
 use proto::v1::{Failure, Reason};
-use storage_node::admission::UNANNOUNCED_REQUEST_BYTES;
-use storage_node::admission::fair_share::MIN_SHARED_BYTES;
-use storage_node::observability::Protocol;
-use storage_node::seams::clock;
-use storage_node::security::access::Action;
+use runtime::admission::UNANNOUNCED_REQUEST_BYTES;
+use runtime::admission::fair_share::MIN_SHARED_BYTES;
+use runtime::observability::Protocol;
+use runtime::seams::clock;
+use runtime::security::access::Action;
 
 use super::Api;
 use super::problem::{Kind, Problem};

@@ -21,7 +21,7 @@ use super::url::{self, Query};
 use super::values::{self, Encoding};
 use super::{Api, ApiResult, idempotency, json};
 use crate::http::connection::MemoryAccount;
-use crate::redis_commands;
+use crate::redis_calls;
 
 /// The memory of an argument and its copies, without its bytes.
 const ARGUMENT_BYTES: usize = 128;
@@ -70,7 +70,7 @@ async fn command(api: Api, request: Request) -> ApiResult {
     if ["if-match", "if-none-match"].iter().any(|name| parts.headers.contains_key(*name)) {
         return Err(Problem::invalid("a command has no condition in a header: use a script"));
     }
-    let max_bytes = Api::max_json_bytes(redis_commands::MAX_REQUEST_BYTES);
+    let max_bytes = Api::max_json_bytes(redis_calls::MAX_REQUEST_BYTES);
     let body = body::read_for(&api, &table, &parts, body, max_bytes).await?;
     let count = values::read_json::<ArgumentCount>(&body)?.command.len();
     body::reserve(&parts, count * ARGUMENT_BYTES)?;
@@ -83,7 +83,7 @@ async fn command(api: Api, request: Request) -> ApiResult {
     let account = parts.extensions.get::<MemoryAccount>();
     let reserve = |bytes: usize| account.map_or(Ok(()), |account| account.grow(bytes));
     let request = CommandRequest { table, arguments, request_id, sequence: None };
-    match redis_commands::run(&operations, &context, request, reserve).await? {
+    match redis_calls::run(&operations, &context, request, reserve).await? {
         Reply::Error(message) => {
             Err(Problem::new(Kind::CommandFailed, message.as_str()).with("code", error_code(&message)))
         }

@@ -6,7 +6,7 @@
 
 use axum::http::HeaderName;
 use axum::http::request::Parts;
-use storage_node::router::check_request_id;
+use router::check_request_id;
 
 use super::problem::Problem;
 

@@ -14,9 +14,9 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
 use proto::v1::Reason;
-use storage_node::config::CorsOrigins;
-use storage_node::observability::traces;
-use storage_node::seams::runtime;
+use runtime::config::CorsOrigins;
+use runtime::observability::traces;
+use runtime::seams::random;
 use tower_http::compression::CompressionLayer;
 use tower_http::cors::{AllowOrigin, CorsLayer, ExposeHeaders};
 
@@ -54,7 +54,7 @@ pub fn with_middleware(router: Router, origins: &CorsOrigins) -> Router {
 /// Adds a request ID to the request, unless it has a valid one, and copies the ID to the response.
 async fn with_request_id(mut request: Request, next: Next) -> Response {
     let id = valid_id(request.headers()).unwrap_or_else(|| {
-        let random = format!("{:016x}", runtime::random_u64());
+        let random = format!("{:016x}", random::next_u64());
         HeaderValue::from_str(&random).unwrap_or(HeaderValue::from_static("none"))
     });
     request.headers_mut().insert(REQUEST_ID, id.clone());

@@ -21,8 +21,7 @@ use super::indexes::NamedIndexInput;
 use super::problem::Problem;
 use super::stats::{self, DescribeParams};
 use super::url::{self, Query};
-use super::values::{self};
-use super::{Api, ApiResult, json};
+use super::{Api, ApiResult, json, values};
 
 mod constraints;
 mod history;
@@ -30,7 +29,7 @@ mod history;
 /// The maximum body size of administrative requests.
 pub const MAX_ADMIN_BODY_BYTES: usize = 64 << 10;
 /// The maximum body size of requests that may include a JSON Schema.
-const MAX_TABLE_BODY_BYTES: usize = MAX_ADMIN_BODY_BYTES + 2 * state_machine::json::schema::MAX_SCHEMA_BYTES;
+const MAX_TABLE_BODY_BYTES: usize = MAX_ADMIN_BODY_BYTES + 2 * json::schema::MAX_SCHEMA_BYTES;
 
 /// A new table. Members that are left out get a default.
 #[derive(Debug, Deserialize, ToSchema)]

@@ -4,11 +4,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use proto::json::{MAX_DEPTH, is_too_deep};
+use internal::json::{MAX_DEPTH, is_too_deep};
 use proto::v1::{ContentKind, Item};
+use router::read_snapshots;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use storage_node::router::read_snapshots;
 use utoipa::ToSchema;
 use views::{is_binary, key_members, seconds};
 

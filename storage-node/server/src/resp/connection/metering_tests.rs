@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use storage_node::node::Node;
-use storage_node::observability::Protocol;
+use instance::Node;
+use runtime::observability::Protocol;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 

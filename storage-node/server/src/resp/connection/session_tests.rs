@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use storage_node::node::Node;
-use storage_node::observability::Protocol;
-use storage_node::observability::waits::WaitCounters;
+use instance::Node;
+use runtime::observability::Protocol;
+use runtime::observability::waits::WaitCounters;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader, DuplexStream};
 

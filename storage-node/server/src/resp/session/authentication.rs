@@ -1,16 +1,16 @@
 //! Authentication: AUTH, HELLO with AUTH, and ACL WHOAMI.
 
 use bytes::Bytes;
-use commands::Error;
-use commands::arguments::is;
 use proto::failure;
 use proto::v1::{Failure, Reason};
-use storage_node::security::access::{Action, Caller};
+use redis_commands::Error;
+use redis_commands::arguments::is;
+use redis_commands::reply::Reply;
+use runtime::security::access::{Action, Caller};
 
 use super::Session;
 use crate::resp::DEFAULT_USER;
 use crate::resp::errors::CommandError;
-use commands::reply::Reply;
 
 impl Session {
     /// Whether the caller may use this node. This refuses no command, so the audit log gets no line.

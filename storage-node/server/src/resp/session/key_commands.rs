@@ -4,22 +4,22 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::reply::Reply;
-use commands::{Command, Spec};
+use internal::{CommandLine, ExecuteRequest};
 use placement::Slot;
 use proto::failure;
-use proto::internal::{CommandLine, ExecuteRequest};
+use redis_commands::reply::Reply;
+use redis_commands::{Command, Spec};
+use runtime::seams::clock;
 use state_machine::partition::sessions::MAX_RETRY_AGE_MS;
-use storage_node::seams::clock;
 
 use super::{ReplyMode, Session};
-use crate::redis_commands::{self, MAX_REQUEST_BYTES, size_of_words};
+use crate::redis_calls::{self, MAX_REQUEST_BYTES, size_of_words};
 use crate::resp::command_batch::{OPERATION_TIMEOUT, Target};
-use crate::resp::errors::CommandError;
+use crate::resp::errors::{self, CommandError};
 use crate::resp::parse::Request;
 use crate::resp::reply_writer::{ConnectionError, ReplyWriter};
 use crate::resp::retry::{COMMAND_TIMEOUT, retry};
-use crate::resp::{RespServer, cluster, errors};
+use crate::resp::{RespServer, cluster};
 
 /// A blocked command is sent again after this time. So it follows its partition, and notices a shutdown.
 const MAX_WAIT: Duration = Duration::from_millis(500);
@@ -91,7 +91,7 @@ impl Session {
 
     /// Checks a command before any part of it is executed.
     pub(super) fn check(&self, spec: &Spec, words: &[Bytes]) -> Result<(), CommandError> {
-        redis_commands::check(&self.server.operations, &self.table, spec, words)?;
+        redis_calls::check(&self.server.operations, &self.table, spec, words)?;
         self.check_slot(spec, words)
     }
 
@@ -164,7 +164,7 @@ async fn must_split(
     spec: &Spec,
     words: &[Bytes],
 ) -> Result<bool, CommandError> {
-    redis_commands::check_pairs(spec, words)?;
+    redis_calls::check_pairs(spec, words)?;
     if Slot::are_several(spec.keys.of(words)) && !Box::pin(allows_any_keys(server, table)).await? {
         return if spec.merge.is_some() { Ok(true) } else { Err(failure::cross_slot().into()) };
     }
@@ -189,7 +189,7 @@ pub(super) async fn allows_any_keys(server: &RespServer, table: &str) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use storage_node::observability::Protocol;
+    use runtime::observability::Protocol;
     use tempfile::TempDir;
 
     use super::*;
@@ -207,7 +207,7 @@ mod tests {
         tokio::time::pause();
         for line in ["MSET a 1 b 2", "DEL a b", "MGET a b"] {
             let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
-            let spec = commands::find(&words[0]).unwrap().declaration();
+            let spec = redis_commands::find(&words[0]).unwrap().declaration();
             let outcome = must_split(&server, "default", &spec, &words).await;
             assert!(outcome.is_err(), "{line}: {outcome:?}");
         }

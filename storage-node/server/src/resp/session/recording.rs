@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::Reply;
 use proto::v1::{TopRow, TopUsage};
-use storage_node::observability::metrics::{Operation, Outcome};
-use storage_node::observability::slow::SlowOperation;
-use storage_node::seams::clock;
+use redis_commands::Reply;
+use runtime::observability::metrics::{Operation, Outcome};
+use runtime::observability::slow::SlowOperation;
+use runtime::seams::clock;
 
 use super::Session;
-use crate::redis_commands::size_of_words;
+use crate::redis_calls::size_of_words;
 use crate::resp::command_recorder::{CommandRecorder, is_error};
 use crate::resp::command_table::{CommandEntry, ConnectionCommand};
 

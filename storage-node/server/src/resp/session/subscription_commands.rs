@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use commands::arguments::{is, quoted, rest, word};
-use commands::glob::{Pattern, literal_prefix};
-use commands::reply::{Reply, Version};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
-use proto::internal::{ListSubscriptionsRequest, PubSubChannel};
+use internal::{ListSubscriptionsRequest, PubSubChannel};
 use proto::{Right, failure};
-use storage_node::admission::pacer::StepCount;
-use storage_node::security::access::Action;
+use redis_commands::arguments::{is, quoted, rest, word};
+use redis_commands::glob::{Pattern, literal_prefix};
+use redis_commands::reply::{Reply, Version};
+use runtime::admission::pacer::StepCount;
+use runtime::security::access::Action;
 
 use super::Session;
 use crate::Operations;

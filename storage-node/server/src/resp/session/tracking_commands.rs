@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use commands::Error;
-use commands::arguments::{is, rest, word};
-use commands::reply::{Reply, Version};
-use storage_node::security::access::Action;
+use redis_commands::Error;
+use redis_commands::arguments::{is, rest, word};
+use redis_commands::reply::{Reply, Version};
+use runtime::security::access::Action;
 
 use super::Session;
 use crate::resp::clients::Client;

@@ -1,17 +1,17 @@
 //! Transactions: WATCH, and the commands that are queued between MULTI and EXEC.
 
 use bytes::Bytes;
-use commands::reply::Reply;
-use commands::spec::Merge;
+use internal::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use placement::Slot;
 use proto::failure;
-use proto::internal::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
+use redis_commands::reply::Reply;
+use redis_commands::spec::Merge;
+use runtime::seams::clock;
 use state_machine::partition::execution::{WATCH, keys_of};
-use storage_node::seams::clock;
 
 use super::Session;
 use super::key_commands::allows_any_keys;
-use crate::redis_commands::MAX_REQUEST_BYTES;
+use crate::redis_calls::MAX_REQUEST_BYTES;
 use crate::resp::command_batch::CommandBatch;
 use crate::resp::command_table::{CommandEntry, ConnectionCommand};
 use crate::resp::errors::CommandError;

@@ -10,15 +10,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use commands::events::EventFlags;
-use commands::glob::{self, literal_prefix};
+use internal::SubscriptionKind;
 use placement::TableName;
 use placement::empty_key::stored_key;
-use proto::internal::SubscriptionKind;
 use proto::v1::Interest;
 use proto::v1::interest::Which;
-use storage_node::admission::pacer::StepCount;
-use storage_node::pub_sub::Message;
+use pub_sub::Message;
+use redis_commands::events::EventFlags;
+use redis_commands::glob::{self, literal_prefix};
+use runtime::admission::pacer::StepCount;
 
 use crate::resp::databases;
 
@@ -169,7 +169,7 @@ fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
 
 #[cfg(test)]
 mod tests {
-    use proto::internal::SubscriptionKind::{Channel, Pattern, Shard};
+    use internal::SubscriptionKind::{Channel, Pattern, Shard};
 
     use super::WatchedKeys::{Key, Prefix};
     use super::*;

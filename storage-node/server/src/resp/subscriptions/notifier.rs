@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use commands::reply::Version;
 use futures::FutureExt as _;
 use futures::future::select_all;
+use meta::MapCache;
 use proto::v1::Failure;
 use proto::{Right, failure};
-use state_machine::meta::MapCache;
+use redis_commands::reply::Version;
+use runtime::admission::pacer::{StepCount, TIME_SLICE_STEPS};
+use runtime::security::access::Action;
 use state_machine::partition::history::configured_retention;
-use storage_node::admission::pacer::{StepCount, TIME_SLICE_STEPS};
-use storage_node::security::access::Action;
 use tokio::sync::watch;
 
 use super::notifications::{Notifications, Scope, WatchedKeys};

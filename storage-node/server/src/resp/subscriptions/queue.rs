@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use commands::reply::{Reply, Version};
 use parking_lot::Mutex;
-use storage_node::memory::{Account, Claim, SharedAllocation};
-use storage_node::pub_sub::{Inbox, Message};
-use storage_node::security::access::Caller;
+use pub_sub::{Inbox, Message};
+use redis_commands::reply::{Reply, Version};
+use runtime::memory::{Account, Claim, SharedAllocation};
+use runtime::security::access::Caller;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -191,8 +191,8 @@ impl Push {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use proto::internal::SubscriptionKind;
-    use storage_node::observability::Protocol;
+    use internal::SubscriptionKind;
+    use runtime::observability::Protocol;
 
     use super::*;
     use crate::connection_memory::ConnectionMemory;

@@ -9,7 +9,7 @@ use placement::empty_key::redis_key;
 use proto::failure;
 use proto::v1::event::Kind;
 use proto::v1::{BeginWatch, Event, Failure};
-use storage_node::watch::Watch;
+use router::watch::Watch;
 
 use super::notifications::{Notification, WatchedKeys};
 use crate::Operations;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use commands::reply::{Reply, Version};
+use internal::KeyAccess;
 use parking_lot::Mutex;
-use proto::internal::KeyAccess;
+use redis_commands::reply::{Reply, Version};
 use tokio::sync::Notify;
 
 use super::CHANNEL;

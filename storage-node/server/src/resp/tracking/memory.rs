@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use storage_node::memory::{Holder, Pool, Reservation};
+use runtime::memory::{Holder, Pool, Reservation};
 
 pub struct EvictableMemory {
     pool: Arc<Pool>,

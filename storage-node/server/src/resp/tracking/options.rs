@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use commands::arguments::{integer, is, quoted};
-use commands::{Error, Result};
+use redis_commands::arguments::{integer, is, quoted};
+use redis_commands::{Error, Result};
 
 const MAX_PREFIXES: usize = 100;
 

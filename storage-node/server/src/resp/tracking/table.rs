@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use internal::KeyAccess;
 use parking_lot::Mutex;
 use placement::empty_key::redis_key;
 use placement::{BucketCount, Slot};
-use proto::internal::KeyAccess;
 use proto::v1::Event;
 use proto::v1::event::Kind;
-use storage_node::admission::pacer::StepCount;
-use storage_node::seams::runtime;
-use storage_node::watch::Subject;
-use storage_node::watch::shared::Consumer;
+use router::watch::Subject;
+use router::watch::shared::Consumer;
+use runtime::admission::pacer::StepCount;
+use runtime::seams::random;
 
 use super::invalidations::Invalidations;
 use super::memory::EvictableMemory;
@@ -60,11 +60,7 @@ struct FirstRead {
 impl TrackedTable {
     pub(super) fn new(buckets: BucketCount) -> Self {
         let changed = vec![0; usize::from(Slot::COUNT)];
-        Self {
-            buckets,
-            seed: runtime::random_u64(),
-            state: Mutex::new(State { changed, ..State::default() }),
-        }
+        Self { buckets, seed: random::next_u64(), state: Mutex::new(State { changed, ..State::default() }) }
     }
 
     /// Adds a connection, or changes its prefixes.
@@ -234,7 +230,7 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use storage_node::memory::{Holder, Pool, Purpose, UserId};
+    use runtime::memory::{Holder, Pool, Purpose, UserId};
 
     use super::super::Invalidation;
     use super::*;

@@ -10,24 +10,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use instance::databases::{Databases, RocksDatabases, Storage};
+use instance::{Environment, Node, ReceivedCall};
 use proto::v1::grant::Right;
 use proto::v1::history_settings::Keep;
 use proto::v1::{
     Addresses, AlterTableRequest, BeginWatch, CreateTableRequest, Grant, HistorySettings, IndexSettings,
     IndexType, TableOptions,
 };
+use raft_log::error::LogError;
+use raft_log::rocks::RocksEngine;
+use raft_log::{Log, LogOptions};
+use router::watch::Watch;
+use runtime::config::{self, Settings, ThisMachine};
+use runtime::observability::Protocol;
+use runtime::seams::clock::{self, WallClock};
+use runtime::seams::simulation;
 use state_machine::engine::{PinnedState, StateResult};
 use state_machine::keys;
-use storage_node::config::{self, Settings, ThisMachine};
-use storage_node::node::databases::{Databases, RocksDatabases, Storage};
-use storage_node::node::{Environment, Node, ReceivedCall};
-use storage_node::observability::Protocol;
-use storage_node::raft::log::error::LogError;
-use storage_node::raft::log::rocks::RocksEngine;
-use storage_node::raft::log::{Log, LogOptions};
-use storage_node::seams::clock::{self, WallClock};
-use storage_node::seams::simulation;
-use storage_node::watch::Watch;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::{Builder, Runtime};

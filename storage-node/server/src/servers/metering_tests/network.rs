@@ -8,8 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures::future::BoxFuture;
-use storage_node::seams::network::{AcceptResult, Acceptor, Socket};
-use storage_node::seams::simulation::Network;
+use runtime::seams::network::{AcceptResult, Acceptor, Socket};
+use runtime::seams::simulation::Network;
 use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, BufReader, DuplexStream, ReadBuf};
 use tokio::sync::{Mutex, mpsc};
 

@@ -8,14 +8,13 @@ use bytes::Bytes;
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use proto::v1::interest::Which;
-use proto::v1::query_request::Missing;
+use proto::v1::query_request::{self, Missing};
 use proto::v1::{
     BeginWatch, ExistsRequest, GetRequest, Interest, KeyRange, MapRequest, Operation, PutRequest,
-    QueryRequest, ScanRequest, Sequence, StreamRequest, WatchRequest, operation, query_request,
-    watch_request,
+    QueryRequest, ScanRequest, Sequence, StreamRequest, WatchRequest, operation, watch_request,
 };
-use storage_node::observability::Protocol;
-use storage_node::router::read_snapshots::MAX_SNAPSHOT_TTL;
+use router::read_snapshots::MAX_SNAPSHOT_TTL;
+use runtime::observability::Protocol;
 use uuid::Uuid;
 
 use super::cluster::{INDEX, OWN_TABLE};

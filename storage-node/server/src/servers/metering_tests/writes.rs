@@ -1,7 +1,7 @@
 //! The writes of the other user. Small changes of the watched keys share log entries with large changes of others.
 
 use bytes::{Bytes, BytesMut};
-use commands::reply::{Reply, Version};
+use redis_commands::reply::{Reply, Version};
 use sha2::{Digest as _, Sha256};
 
 use super::cluster::OWN_TABLE;

@@ -13,11 +13,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{AddAssign, SubAssign};
 
 use bytes::Bytes;
+use internal::item_write::Kind;
+use internal::{ChannelMessage, ItemWrite, MessagePosition, MessageWrite, PartitionSettings, TreeNodeWrite};
+use json::tree::max_tree_bytes;
 use placement::Bucket;
-use proto::internal::item_write::Kind;
-use proto::internal::{
-    ChannelMessage, ItemWrite, MessagePosition, MessageWrite, PartitionSettings, TreeNodeWrite,
-};
 use proto::v1::{Failure, Reason};
 
 use self::events::PendingEvents;
@@ -26,7 +25,6 @@ use super::ReadView;
 use super::meter::{Cost, Meter, MeteredResult};
 use crate::delta::{Delta, MIN_RECORD_BYTES};
 use crate::item::StoredItem;
-use crate::json::tree::max_tree_bytes;
 use crate::partition::history::{Retention, effective_retention, has_continuous_backup};
 use crate::partition::indexes::{Indexes, PartitionView, Replacement};
 use crate::partition::progress::Progress;

@@ -3,14 +3,14 @@
 use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
-use placement::{Bucket, BucketRange};
-use prost::Message as _;
-use proto::OperationKind;
-use proto::internal::{
+use internal::request::RequestKind;
+use internal::{
     ClearBuckets, ClearRequest, ClearResponse, ExecuteRequest, OperationEnvironment, PartitionRequest,
     PartitionResponse, Retry,
 };
-use proto::request::RequestKind;
+use placement::{Bucket, BucketRange};
+use prost::Message as _;
+use proto::OperationKind;
 use proto::v1::{BatchResponse, Failure, Reason, Result as OperationResult};
 
 use super::draft::{EffectSize, LOOKUP_BYTES};

@@ -7,10 +7,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use internal::effects::Base;
+use internal::{ClearBuckets, Effects, PartitionResponse, PartitionSettings};
 use placement::PartitionId;
 use prost::Message;
-use proto::internal::effects::Base;
-use proto::internal::{ClearBuckets, Effects, PartitionResponse, PartitionSettings};
 
 use super::draft::{Draft, EffectSize};
 use super::entry::{EntryBuilder, RequestProgress, RetryRecord};

@@ -1,15 +1,16 @@
 //! Native changes that depend on the current value. They share their rules with Redis commands: see
-//! [`commands::values`].
+//! [`redis_commands::values`].
 
 use bytes::Bytes;
-use commands::values::{self, DECIMAL_WORK_BYTES, DeadlineCondition, ValueError};
 use proto::failure;
+use proto::v1::lifetime::Lasts;
 use proto::v1::modify_request::Change;
 use proto::v1::renew::Only;
 use proto::v1::{
     ContentKind, CopyRequest, CopyResponse, Failure, Lifetime, ModifyRequest, ModifyResponse, Reason, Renew,
-    Replace, lifetime::Lasts,
+    Replace,
 };
+use redis_commands::values::{self, DECIMAL_WORK_BYTES, DeadlineCondition, ValueError};
 
 use super::draft::JSON_WORK_PER_BYTE;
 use super::meter::{Cost, MeteredResult, Stop};

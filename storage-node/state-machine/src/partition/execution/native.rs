@@ -1,9 +1,11 @@
 //! Evaluates native operations: those of gRPC, REST and the text protocol.
 
-use proto::internal::OperationEnvironment;
+use internal::OperationEnvironment;
+use json::projection::MAX_OVERLAPPING_PATHS;
+use proto::v1::condition::Is;
 use proto::v1::{
     Condition, DeleteRequest, DeleteResponse, ExistsResponse, GetRequest, GetResponse, PutRequest,
-    PutResponse, condition::Is,
+    PutResponse,
 };
 use proto::{OperationKind, ResultKind, failure};
 
@@ -11,7 +13,6 @@ use super::draft::JSON_WORK_PER_BYTE;
 use super::meter::{Cost, MeteredResult};
 use super::store::PartitionStore;
 use crate::item::StoredItem;
-use crate::json::projection::MAX_OVERLAPPING_PATHS;
 use crate::partition::operations::{
     MAX_OPERATION_READ_BYTES, check_read_limit, check_read_share, counted_bytes,
 };

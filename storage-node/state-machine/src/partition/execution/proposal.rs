@@ -1,8 +1,9 @@
 //! What a leader is asked to append to its log.
 
 use bytes::Bytes;
+use internal::command::Command;
+use internal::{DiskLevel, OperationEnvironment, PartitionRequest};
 use prost::Message as _;
-use proto::internal::{DiskLevel, OperationEnvironment, PartitionRequest, command::Command};
 use proto::v1::Failure;
 use proto::{MAX_READ_BYTES, failure};
 

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use commands::reply::Version;
-use commands::spec::{Access, Keys, Merge, unknown_command};
-use commands::{Command, Context, Environment, Error, Reply, Store};
+use internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse, WatchedKey};
 use placement::Slot;
-use proto::internal::{CommandLine, ExecuteEnvironment, ExecuteRequest, ExecuteResponse, WatchedKey};
+use redis_commands::reply::Version;
+use redis_commands::spec::{Access, Keys, Merge, unknown_command};
+use redis_commands::{Command, Context, Environment, Error, Reply, Store};
 
 use super::meter::{MAX_SMALL_MEMORY_BYTES, Meter, Tier};
 use super::redis_store::RedisStore;
@@ -45,7 +45,7 @@ pub(super) struct Unit<'a> {
 /// Finds a command that a partition runs.
 pub fn find(words: &[Bytes]) -> Option<&'static Command> {
     let name = words.first()?;
-    commands::find(name).or_else(|| name.eq_ignore_ascii_case(b"watch").then_some(&WATCH))
+    redis_commands::find(name).or_else(|| name.eq_ignore_ascii_case(b"watch").then_some(&WATCH))
 }
 
 /// The declared keys of a command.
@@ -245,7 +245,7 @@ impl<'a> Unit<'a> {
         store: &mut RedisStore<'_>,
         host: Host<'_>,
         partial: &mut PartialResponse,
-    ) -> commands::Result<UnitResponse> {
+    ) -> redis_commands::Result<UnitResponse> {
         store.with(|store| store.add_reply(partial.reply_bytes))?;
         for watched in &self.request.watched {
             if store.has_changed(watched, host.removals)? {
@@ -269,7 +269,7 @@ impl<'a> Unit<'a> {
         store: &mut RedisStore<'_>,
         host: Host<'_>,
         partial: &mut PartialResponse,
-    ) -> commands::Result<UnitResponse> {
+    ) -> redis_commands::Result<UnitResponse> {
         let no_space = store.partition.no_space().map(|failure| store.reply(failure));
         let environment = Environment {
             database: self.environment.database,

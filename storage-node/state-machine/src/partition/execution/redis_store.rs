@@ -1,15 +1,15 @@
 //! The store of a Redis command: only the keys that its caller may use, with the types and errors of Redis.
 
 use bytes::Bytes;
-use commands::{Error, Item, Kind, Reply, Result, Store, has_prefix};
+use internal::{
+    ChannelMessage, ExecuteResponse, KeyAccess, MessagePosition, PubSubChannel, SubscriptionKind, WatchedKey,
+};
 use placement::empty_key::{STORED_EMPTY_KEY, redis_key};
 use placement::{Slot, TableName};
 use proto::failure;
-use proto::internal::{
-    ChannelMessage, ExecuteResponse, KeyAccess, MessagePosition, PubSubChannel, SubscriptionKind, WatchedKey,
-};
 use proto::v1::error_detail::Detail;
 use proto::v1::{ContentKind, Failure, Limit};
+use redis_commands::{Error, Item, Kind, Reply, Result, Store, has_prefix};
 
 use super::meter::{MeteredResult, Stop, Tier, check_limit};
 use super::redis::Unit;

@@ -7,11 +7,11 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use commands::COPIED_BYTES_PER_WORK;
+use internal::{ChannelMessage, MessagePosition, WatchedKey};
 use placement::Slot;
 use placement::prefix::after_prefix;
-use proto::internal::{ChannelMessage, MessagePosition, WatchedKey};
 use proto::v1::{Failure, Limit};
+use redis_commands::COPIED_BYTES_PER_WORK;
 
 use super::draft::{Draft, EffectSize, ItemChange, LOOKUP_BYTES};
 use super::meter::{Cost, MAX_DERIVED_BYTES, Meter, MeteredResult, Stop, Tier, check_limit};

@@ -1,12 +1,12 @@
 use bytes::Bytes;
-use placement::PartitionId;
-use proto::internal::command::Command as LogCommand;
-use proto::internal::{
+use internal::command::Command as LogCommand;
+use internal::{
     ClearRequest, CommandLine, Configure, EnableHistory, ExecuteEnvironment, ExecuteRequest, ExecuteResponse,
-    PartitionRequest, PartitionResponse, PartitionSettings, Retry, TrimHistory,
+    PartitionRequest, PartitionResponse, PartitionSettings, Retry, TrimHistory, TypedOperation,
 };
+use placement::PartitionId;
+use proto::ResultKind;
 use proto::v1::{DeleteRequest, Failure, IndexSettings, PutRequest, TableSettings};
-use proto::{ResultKind, TypedOperation};
 
 use super::*;
 use crate::change::{ChangeKind, ChangeRef};

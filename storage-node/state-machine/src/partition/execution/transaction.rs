@@ -5,15 +5,14 @@
 //!                └────────────┴── fails, or its condition does not hold ─▶ roll back
 //! ```
 
-use proto::v1::{
-    BatchRequest, BatchResponse, Compare, Failure, Reason, TxnRequest, TxnResponse, compare::That,
-};
+use json::filter::Filter;
+use proto::v1::compare::That;
+use proto::v1::{BatchRequest, BatchResponse, Compare, Failure, Reason, TxnRequest, TxnResponse};
 use proto::{OperationKind, failure};
 
 use super::draft::JSON_WORK_PER_BYTE;
 use super::meter::{MeteredResult, Stop};
 use super::native::{NativeUnit, version_of};
-use crate::json::filter::Filter;
 
 /// A filter also compares what it parses, digit by digit.
 const FILTER_WORK_PER_BYTE: usize = 16;

@@ -1,10 +1,10 @@
 //! Adds the existing items to a new index, a few with each log entry.
 
 use bytes::Bytes;
+use internal::index_record::State;
+use internal::{BuildIndex, IndexRecord};
 use placement::Bucket;
 use placement::slot::partition_key;
-use proto::internal::index_record::State;
-use proto::internal::{BuildIndex, IndexRecord};
 
 use super::{Claim, Index, IndexViolation, Indexes, PartitionView, PendingChanges, entries};
 use crate::engine::StateResult;

@@ -1,7 +1,7 @@
-use proptest::prelude::*;
-use proto::internal::{
+use internal::{
     BuildIndex, ClearRequest, CommandBatch, Configure, IndexPageRequest, ScanPageRequest, command,
 };
+use proptest::prelude::*;
 use proto::v1::query_request::Which;
 use proto::v1::{
     BatchRequest, CopyRequest, DeleteRequest, IndexSettings, IndexType, Operation, PutRequest, TxnRequest,
@@ -507,7 +507,7 @@ fn the_bytes_of_index_commands_are_pinned() {
     // Nodes must always be able to read existing logs.
     let bytes = CommandBatch {
         clock_ms: 0,
-        commands: vec![proto::internal::Command { command: build(3, 4).command().cloned() }],
+        commands: vec![internal::Command { command: build(3, 4).command().cloned() }],
     };
     assert_eq!(&bytes.encode_to_vec()[..7], [18, 12, 58, 10, 8, 3, 16]);
 }

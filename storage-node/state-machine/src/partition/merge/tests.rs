@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use internal::index_record::State;
+use internal::{BuildIndex, Configure, PartitionSettings, Retry, Split, TrimHistory, TrimSessions};
 use placement::{BucketCount, TableId};
 use proto::ResultKind;
-use proto::internal::index_record::State;
-use proto::internal::{BuildIndex, Configure, PartitionSettings, Retry, Split, TrimHistory, TrimSessions};
-use proto::v1::{
-    HistorySettings, IndexSettings, PutRequest, Reason, ReplicaEntry, TableSettings, history_settings::Keep,
-};
+use proto::v1::history_settings::Keep;
+use proto::v1::{HistorySettings, IndexSettings, PutRequest, Reason, ReplicaEntry, TableSettings};
 
 use super::*;
 use crate::engine::StateEngine;

@@ -1,10 +1,10 @@
-use proto::internal::{Configure, OperationEnvironment, ScanPageRequest, command};
-use proto::v1::lifetime::NoExpiry;
+use internal::{Configure, OperationEnvironment, ScanPageRequest, command};
+use proto::v1::condition::Is;
+use proto::v1::lifetime::{Lasts, NoExpiry};
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
     BatchRequest, ContentKind, CopyRequest, GetRequest, Lifetime, ModifyRequest, ModifyResponse, Operation,
     PutRequest, Reason, Renew, Replace, Result as OperationResult, TableSettings, TxnRequest, ValueSettings,
-    condition::Is, lifetime::Lasts,
 };
 use proto::{OperationKind, ResultKind};
 

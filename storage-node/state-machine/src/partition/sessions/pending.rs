@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use proto::internal::{Retry, SessionWrite};
+use internal::{Retry, SessionWrite};
 
 use super::{SharedSessions, Verdict, WriteId};
 

@@ -1,4 +1,4 @@
-use proto::internal::ExecuteResponse;
+use internal::ExecuteResponse;
 use proto::v1::PutResponse;
 
 use super::*;

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use internal::index_record::State;
+use internal::{BuildIndex, ClearRequest, ClearResponse, Configure, Retry, Session, command};
 use placement::TableId;
 use proto::ResultKind;
-use proto::internal::{
-    BuildIndex, ClearRequest, ClearResponse, Configure, Retry, Session, command, index_record::State,
-};
 use proto::v1::{PutRequest, TableSettings};
 
 use super::*;
@@ -77,7 +76,7 @@ fn log(alone: bool) -> Vec<Bytes> {
     if alone {
         entries.push((2_000, vec![cut]));
     } else {
-        let trim = command::Command::TrimHistory(proto::internal::TrimHistory { up_to: 3 }).into();
+        let trim = command::Command::TrimHistory(internal::TrimHistory { up_to: 3 }).into();
         entries.push((2_000, vec![cut, trim]));
     }
     entries.push((2_100, vec![Proposal::TICK]));
@@ -377,7 +376,7 @@ fn a_clear_is_applied_once_and_says_which_buckets_it_has_cleared() {
 fn a_partition_is_split_only_while_its_items_are_stored_by_bucket() {
     let mut it = crate::partition::state::tests::fixture();
     for (single_order, is_split) in [(true, false), (true, false), (false, false), (false, true)] {
-        let step = command::Command::Reorder(proto::internal::Reorder { single_order, items: 1, bytes: 1 });
+        let step = command::Command::Reorder(internal::Reorder { single_order, items: 1, bytes: 1 });
         let results = it.entry(1, vec![step.into(), command::Command::Split(split()).into()]);
         assert!(matches!(results[1], CommandResult::Reshaped(done) if done == is_split), "{results:?}");
     }

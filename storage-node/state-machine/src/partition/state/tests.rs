@@ -1,12 +1,15 @@
-use placement::{Bucket, BucketCount, BucketRange, TableId};
-use proto::internal::{
-    OperationEnvironment, PartitionRequest, PartitionResponse, Retry, ScanPage, ScanPageRequest, TrimSessions,
+use internal::{
+    OperationEnvironment, PartitionRequest, PartitionResponse, Retry, ScanPage, ScanPageRequest,
+    TrimSessions, TypedOperation,
 };
+use placement::{Bucket, BucketCount, BucketRange, TableId};
+use proto::v1::compare::That;
+use proto::v1::condition::Is;
 use proto::v1::{
     BatchRequest, Compare, Condition, DeleteRequest, Failure, GetRequest, Operation, PutRequest, Reason,
-    TxnRequest, compare::That, condition::Is,
+    TxnRequest,
 };
-use proto::{MAX_READ_BYTES, OperationKind, ResultKind, TypedOperation};
+use proto::{MAX_READ_BYTES, OperationKind, ResultKind};
 
 use super::*;
 use crate::change::{ChangeKind, StoredChange};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use proto::internal::item_write::Kind;
+use internal::item_write::Kind;
 
 /// The events that the current unit has announced for the next write of each key.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@
 //! change of a key that shrinks counts only up to the bytes that the key has freed.
 
 use bytes::Bytes;
-use proto::internal::item_write::Kind;
+use internal::item_write::Kind;
 
 use super::Draft;
 use super::items::Write;

@@ -9,8 +9,8 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use internal::item_write::Kind;
 use placement::Bucket;
-use proto::internal::item_write::Kind;
 
 use super::{EffectSize, events};
 use crate::engine::{StateResult, StateView};

@@ -1,7 +1,7 @@
-use proto::internal::{ClearRequest, OperationEnvironment};
+use internal::{ClearRequest, OperationEnvironment, TypedOperation};
 use proto::v1::lifetime::NoExpiry;
 use proto::v1::{BatchRequest, GetRequest, Operation, Overwrite, PutRequest, Take, TxnRequest};
-use proto::{OperationKind, ResultKind, TypedOperation};
+use proto::{OperationKind, ResultKind};
 
 use super::*;
 use crate::partition::state::tests::{

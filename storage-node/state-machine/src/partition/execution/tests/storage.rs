@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use internal::{BuildIndex, Reorder, ScanPageRequest};
 use placement::{Bucket, BucketRange};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use prost::Message;
-use proto::internal::{BuildIndex, Reorder, ScanPageRequest};
 use proto::v1::{HistorySettings, IndexType};
 
 use super::*;
@@ -100,7 +100,7 @@ impl Leader {
     /// Returns the replies. The reference stays stored by bucket.
     fn take(&mut self, step: &Step, is_reference: bool) -> Vec<String> {
         self.now_ms += 7;
-        self.command(LogCommand::Digest(proto::internal::Digest::default()));
+        self.command(LogCommand::Digest(internal::Digest::default()));
         match step {
             Step::Entries(entries) => {
                 self.evaluator.reset();

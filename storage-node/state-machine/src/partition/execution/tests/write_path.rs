@@ -1,7 +1,8 @@
 //! Native operations, Redis commands and expiry on the same draft.
 
 use proptest::prelude::*;
-use proto::v1::{ModifyRequest, Reason, modify_request::Change};
+use proto::v1::modify_request::Change;
+use proto::v1::{ModifyRequest, Reason};
 
 use super::*;
 use crate::partition::expiry::is_exact;
@@ -118,7 +119,8 @@ fn line() -> impl Strategy<Value = String> {
 
 #[test]
 fn the_generated_lines_have_all_commands_that_keep_a_collection_open() {
-    for command in commands::all().filter(|command| command.key_use == commands::spec::KeyUse::OneCollection)
+    for command in
+        redis_commands::all().filter(|command| command.key_use == redis_commands::spec::KeyUse::OneCollection)
     {
         let name = format!("{} ", command.name.to_uppercase());
         assert!(LINES.iter().any(|line| line.starts_with(&name)), "add {} to LINES", name.trim());

@@ -1,10 +1,12 @@
-use proto::internal::{Configure, OperationEnvironment, Retry, command};
+use internal::{Configure, OperationEnvironment, Retry, TypedOperation, command};
+use proto::ResultKind;
+use proto::v1::condition::Is;
 use proto::v1::modify_request::Change;
+use proto::v1::renew::Only;
 use proto::v1::{
     Condition, CopyRequest, DeleteRequest, GetRequest, IndexSettings, ModifyRequest, Operation, PutRequest,
-    Renew, Replace, TableSettings, condition::Is, renew::Only,
+    Renew, Replace, TableSettings,
 };
-use proto::{ResultKind, TypedOperation};
 
 use super::*;
 use crate::keys;

@@ -1,4 +1,4 @@
-use proto::internal::{Configure, EnableHistory, TrimHistory};
+use internal::{Configure, EnableHistory, TrimHistory};
 use proto::v1::history_settings::Keep;
 use proto::v1::{CopyRequest, HistorySettings, TableSettings};
 

@@ -1,4 +1,4 @@
-// Code generated from proto/src/failure/table.rs. DO NOT EDIT.
+// Code generated from proto/api/src/failure/table.rs. DO NOT EDIT.
 package dev.trilith;
 
 import dev.trilith.RetryPolicy.Verdict;

@@ -3,12 +3,11 @@
 use std::pin::pin;
 
 use futures::stream::StreamExt as _;
+use instance::{Member, SilentNode};
+use internal::metrics_request::Detail;
+use internal::{MetricsRequest, MetricsResponse, MetricsStep, TableOperations, latencies};
 use placement::NodeId;
-use proto::internal::metrics_request::Detail;
-use proto::internal::{MetricsRequest, MetricsResponse, MetricsStep, TableOperations};
-use proto::latencies;
-use storage_node::node::{Member, SilentNode};
-use storage_node::observability::history::{LONG_STEP_MS, SHORT_PERIOD_MS, STEP_MS};
+use runtime::observability::history::{LONG_STEP_MS, SHORT_PERIOD_MS, STEP_MS};
 
 use super::{OperationSeries, TimeAxis};
 use crate::http::rest::problem::Problem;

@@ -1,0 +1,106 @@
+//! Secondary indexes in table settings.
+
+use internal::CreateTable;
+use proto::v1::{IndexSettings, Limit, TableEntry, TableSettings};
+use state_machine::index::Definition;
+use state_machine::index::definition::MAX_INDEXES;
+
+use super::rejection::Rejection;
+
+/// Drops and adds indexes, and increases the version if anything changed. An index that exists with
+/// the same definition is kept.
+pub fn with_indexes(
+    settings: TableSettings,
+    drop: &[String],
+    add: &[IndexSettings],
+) -> Result<TableSettings, Rejection> {
+    let invalid = |why: String| Err(Rejection::Invalid(why));
+    let mut changed = settings.clone();
+    for name in drop {
+        let before = changed.indexes.len();
+        changed.indexes.retain(|index| index.name != *name);
+        if changed.indexes.len() == before {
+            return invalid(format!("the table has no index {name:?}"));
+        }
+    }
+    for wanted in add {
+        Definition::parse(wanted).map_err(Rejection::Invalid)?;
+        match changed.indexes.iter().find(|known| known.name == wanted.name) {
+            Some(known) if is_same_index(known, wanted) => {}
+            Some(known) => {
+                return invalid(format!(
+                    "the table already has an index {} on {}: drop it first, or choose another name",
+                    known.name, known.path
+                ));
+            }
+            None => {
+                changed.last_index += 1;
+                changed.indexes.push(IndexSettings { id: changed.last_index, ..wanted.clone() });
+            }
+        }
+    }
+    if changed.indexes.len() > MAX_INDEXES {
+        let limit = MAX_INDEXES as u64;
+        let actual = changed.indexes.len() as u64;
+        return Err(Rejection::LimitExceeded { what: Limit::Indexes, limit, actual });
+    }
+    if changed != settings {
+        changed.version += 1;
+    }
+    Ok(changed)
+}
+
+/// Whether the indexes of a table are the same as in a repeated create request.
+pub fn has_same_indexes(entry: &TableEntry, create: &CreateTable) -> bool {
+    let known = entry.settings.as_ref().map_or_default(|settings| settings.indexes.as_slice());
+    let alike = |wanted: &IndexSettings| known.iter().any(|known| is_same_index(known, wanted));
+    known.len() == create.indexes.len() && create.indexes.iter().all(alike)
+}
+
+/// Whether two definitions describe the same index. Ignores the id, which the cluster sets, and the
+/// notation of the path.
+fn is_same_index(one: &IndexSettings, other: &IndexSettings) -> bool {
+    let parsed =
+        |settings: &IndexSettings| Definition::parse(&IndexSettings { id: 0, ..settings.clone() }).ok();
+    parsed(one).is_some() && parsed(one) == parsed(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn index(name: &str, path: &str) -> IndexSettings {
+        IndexSettings { name: name.to_owned(), path: path.to_owned(), ..IndexSettings::default() }
+    }
+
+    #[test]
+    fn an_index_id_is_never_reused() {
+        let first =
+            with_indexes(TableSettings::default(), &[], &[index("a", "$.a"), index("b", "$.b")]).unwrap();
+        let ids = |settings: &TableSettings| {
+            settings.indexes.iter().map(|index| (index.name.clone(), index.id)).collect::<Vec<_>>()
+        };
+        assert_eq!(ids(&first), [("a".to_owned(), 1), ("b".to_owned(), 2)]);
+        let again = with_indexes(first.clone(), &["b".to_owned()], &[index("b", "$.b")]).unwrap();
+        assert_eq!(ids(&again), [("a".to_owned(), 1), ("b".to_owned(), 3)]);
+        assert_eq!((first.version, again.version), (1, 2));
+    }
+
+    #[test]
+    fn an_existing_index_is_kept() {
+        let first = with_indexes(TableSettings::default(), &[], &[index("a", "$['a']")]).unwrap();
+        assert_eq!(with_indexes(first.clone(), &[], &[index("a", "$ [\"a\"]")]).unwrap(), first);
+        let other = with_indexes(first.clone(), &[], &[index("a", "$.b")]).unwrap_err();
+        assert!(other.to_string().contains("drop it first"), "{other}");
+        let unknown = with_indexes(first, &["b".to_owned()], &[]).unwrap_err();
+        assert!(unknown.to_string().contains("no index \"b\""), "{unknown}");
+    }
+
+    #[test]
+    fn the_number_of_indexes_is_limited() {
+        let many: Vec<_> = (0..=MAX_INDEXES).map(|number| index(&format!("i{number}"), "$.a")).collect();
+        with_indexes(TableSettings::default(), &[], &many[1..]).unwrap();
+        let error = with_indexes(TableSettings::default(), &[], &many).unwrap_err();
+        assert!(matches!(error, Rejection::LimitExceeded { .. }));
+    }
+}
