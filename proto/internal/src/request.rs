@@ -19,7 +19,7 @@ use crate::{
 /// The content of a [`PartitionRequest`].
 pub use crate::partition_request::Content as RequestKind;
 /// The content of a [`PartitionResponse`].
-pub use crate::partition_response::Content as ResponseKind;
+pub(crate) use crate::partition_response::Content as ResponseKind;
 
 /// A request for an operation, with the type of its response.
 pub trait TypedOperation: Into<PartitionRequest> {

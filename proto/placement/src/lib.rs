@@ -9,7 +9,7 @@
 
 pub mod convert;
 pub mod map;
-pub mod moves;
+mod moves;
 
 pub use keys::*;
 pub use map::{Node, NodeState, Partition, PartitionMap, Replica, Role, Table, Transactions};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keys::bucket::{Bucket, BucketCount, BucketRange};
+use keys::bucket::{BucketCount, BucketRange};
 use keys::id::{Epoch, NodeId, PartitionId, ReplicaId, Revision, TableId, TableName};
 
 /// The partition map of a cluster at one revision.
@@ -156,11 +156,6 @@ impl PartitionMap {
         self.partitions.values().for_each(|part| tables.entry(part.table).or_default().push(part));
         tables.values_mut().for_each(|found| found.sort_by_key(|part| part.buckets.first));
         tables
-    }
-
-    /// The partition that owns a bucket of a table.
-    pub fn owner_of(&self, table: TableId, bucket: Bucket) -> Option<&Partition> {
-        self.partitions.values().find(|part| part.table == table && part.buckets.contains(bucket))
     }
 }
 

@@ -6,16 +6,16 @@ use crate::BackupError;
 use crate::encryption::{FileCipher, TAG_BYTES};
 
 /// The maximum size of a block before compression.
-pub const MAX_BYTES: usize = 64 << 20;
+pub(crate) const MAX_BYTES: usize = 64 << 20;
 /// The length of a block's header.
-pub const HEADER_BYTES: usize = 12;
-pub const MAX_ENCODED_BYTES: usize = HEADER_BYTES + MAX_BYTES + TAG_BYTES;
+pub(crate) const HEADER_BYTES: usize = 12;
+pub(crate) const MAX_ENCODED_BYTES: usize = HEADER_BYTES + MAX_BYTES + TAG_BYTES;
 /// The number of the last block of a file. The others are counted from 0.
-pub const LAST: u64 = u64::MAX;
+pub(crate) const LAST: u64 = u64::MAX;
 
 /// Why a block cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BlockError {
+pub(crate) enum BlockError {
     Damaged(&'static str),
     /// The block is intact, but encrypted with another key.
     Key,
@@ -31,7 +31,7 @@ struct BlockHeader {
 
 impl BlockError {
     /// The error for an object.
-    pub fn of(self, path: String) -> BackupError {
+    pub(crate) fn of(self, path: String) -> BackupError {
         match self {
             Self::Damaged(why) => BackupError::Damaged { path, why: why.to_owned() },
             Self::Key => BackupError::Key(path),
@@ -55,7 +55,7 @@ impl BlockHeader {
 }
 
 /// Appends a block to a file.
-pub fn encode(cipher: &FileCipher, number: u64, plain: &[u8], file: &mut Vec<u8>) {
+pub(crate) fn encode(cipher: &FileCipher, number: u64, plain: &[u8], file: &mut Vec<u8>) {
     let mut stored = lz4_flex::block::compress(plain);
     if stored.len() >= plain.len() {
         stored = plain.to_vec();
@@ -69,7 +69,7 @@ pub fn encode(cipher: &FileCipher, number: u64, plain: &[u8], file: &mut Vec<u8>
 }
 
 /// Decodes a whole block.
-pub fn decode(cipher: &FileCipher, number: u64, mut block: Bytes) -> Result<Bytes, BlockError> {
+pub(crate) fn decode(cipher: &FileCipher, number: u64, mut block: Bytes) -> Result<Bytes, BlockError> {
     let header = BlockHeader::parse(&block)?;
     block.advance(HEADER_BYTES);
     if block.len() != header.stored {

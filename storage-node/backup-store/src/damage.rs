@@ -10,17 +10,17 @@ use crate::{BackupError, Store};
 const FOLDER: &str = "damaged";
 
 /// The paths of all recorded files.
-pub async fn list(store: &Store) -> Result<BTreeSet<String>, BackupError> {
+pub(crate) async fn list(store: &Store) -> Result<BTreeSet<String>, BackupError> {
     Ok(store.folder(FOLDER).list("").await?.into_iter().map(|(path, _)| path).collect())
 }
 
 /// Records a file.
-pub async fn record(store: &Store, path: &str) -> Result<(), BackupError> {
+pub(crate) async fn record(store: &Store, path: &str) -> Result<(), BackupError> {
     store.folder(FOLDER).create_marker(path).await
 }
 
 /// Records a file if the result of its use is a permanent error. Returns the result.
-pub async fn record_failure<T>(
+pub(crate) async fn record_failure<T>(
     store: &Store,
     path: &str,
     result: Result<T, BackupError>,
@@ -33,12 +33,12 @@ pub async fn record_failure<T>(
 }
 
 /// Removes the records of files that are intact, or no longer needed.
-pub async fn remove(store: &Store, is_obsolete: impl Fn(&str) -> bool) -> Result<(), BackupError> {
+pub(crate) async fn remove(store: &Store, is_obsolete: impl Fn(&str) -> bool) -> Result<(), BackupError> {
     let obsolete: Vec<String> = list(store).await?.into_iter().filter(|path| is_obsolete(path)).collect();
     if obsolete.is_empty() { Ok(()) } else { store.folder(FOLDER).delete(obsolete).await }
 }
 
 /// Describes a recorded file.
-pub fn describe(store: &Store, path: &str) -> String {
+pub(crate) fn describe(store: &Store, path: &str) -> String {
     format!("{} in the backup store is damaged or missing", store.name(path))
 }

@@ -11,35 +11,35 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use sha2::{Digest as _, Sha256};
 
 /// The length of the tag that AES-GCM appends to a block.
-pub const TAG_BYTES: usize = 16;
+pub(crate) const TAG_BYTES: usize = 16;
 /// 32 random bytes in Base64 have 44 characters. A password is shorter.
 const MIN_KEY_CHARACTERS: usize = 32;
 
 const ID_BYTES: usize = 16;
 
 /// The random part of a file's key, which is stored in the file.
-pub type Salt = [u8; 16];
+pub(crate) type Salt = [u8; 16];
 
 /// The key of a store.
 #[derive(Clone)]
-pub struct EncryptionKey([u8; 32]);
+pub(crate) struct EncryptionKey([u8; 32]);
 
 /// The encryption of one file, if it is encrypted.
 #[derive(Debug, Clone)]
-pub struct FileCipher(Option<LessSafeKey>);
+pub(crate) struct FileCipher(Option<LessSafeKey>);
 
 /// The keys of a store. The first one encrypts new files, and all decrypt. None stands for plain files.
 #[derive(Debug, Clone)]
-pub struct KeyRing(Arc<[Option<EncryptionKey>]>);
+pub(crate) struct KeyRing(Arc<[Option<EncryptionKey>]>);
 
 impl KeyRing {
     /// A single key, or an empty ring.
-    pub fn new(key: Option<EncryptionKey>) -> Self {
+    pub(crate) fn new(key: Option<EncryptionKey>) -> Self {
         Self(key.into_iter().map(Some).collect())
     }
 
     /// Parses one key on each line, or the word `none`.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
         let keys =
             lines.map(|line| if line == b"none" { Some(None) } else { EncryptionKey::parse(line).map(Some) });
@@ -47,40 +47,40 @@ impl KeyRing {
     }
 
     /// The key for new files.
-    pub fn current(&self) -> Option<&EncryptionKey> {
+    pub(crate) fn current(&self) -> Option<&EncryptionKey> {
         self.0.first()?.as_ref()
     }
 
     /// Whether plain files are accepted. Anyone who can write to the store can forge them.
-    pub fn accepts_plain(&self) -> bool {
+    pub(crate) fn accepts_plain(&self) -> bool {
         self.is_empty() || self.0.iter().any(Option::is_none)
     }
 
     /// Whether there is neither a key nor the word `none`.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The possible encryptions of the file with this salt.
-    pub fn ciphers(&self, salt: &Salt) -> Vec<FileCipher> {
+    pub(crate) fn ciphers(&self, salt: &Salt) -> Vec<FileCipher> {
         self.0.iter().flatten().map(|key| key.cipher(salt)).collect()
     }
 }
 
 impl EncryptionKey {
     /// Parses a key: a line of random characters.
-    pub fn parse(line: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(line: &[u8]) -> Option<Self> {
         (line.len() >= MIN_KEY_CHARACTERS).then(|| Self(Sha256::digest(line).into()))
     }
 
     /// Identifies the key, but does not reveal it.
-    pub fn id(&self) -> Bytes {
+    pub(crate) fn id(&self) -> Bytes {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"id");
         tag.as_ref().iter().copied().take(ID_BYTES).collect()
     }
 
     /// The encryption of the file with this salt.
-    pub fn cipher(&self, salt: &Salt) -> FileCipher {
+    pub(crate) fn cipher(&self, salt: &Salt) -> FileCipher {
         let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), salt);
         let key = UnboundKey::new(&AES_256_GCM, key.as_ref()).expect("a SHA-256 hash has 32 bytes");
         FileCipher(Some(LessSafeKey::new(key)))
@@ -95,15 +95,15 @@ impl fmt::Debug for EncryptionKey {
 
 impl FileCipher {
     /// A file without encryption.
-    pub const NONE: Self = Self(None);
+    pub(crate) const NONE: Self = Self(None);
 
     /// The number of bytes by which a block grows.
-    pub fn overhead(&self) -> usize {
+    pub(crate) fn overhead(&self) -> usize {
         if self.0.is_some() { TAG_BYTES } else { 0 }
     }
 
     /// Encrypts a block. `header` is authenticated with it.
-    pub fn seal(&self, number: u64, header: [u8; 8], block: &mut Vec<u8>) {
+    pub(crate) fn seal(&self, number: u64, header: [u8; 8], block: &mut Vec<u8>) {
         if let Some(key) = &self.0 {
             let sealed = key.seal_in_place_append_tag(nonce(number), Aad::from(header), block);
             sealed.expect("a block is far below the limit of AES-GCM");
@@ -111,7 +111,7 @@ impl FileCipher {
     }
 
     /// Decrypts a block. `None` if the key is another one, or the block was changed.
-    pub fn open(&self, number: u64, header: [u8; 8], block: Bytes) -> Option<Bytes> {
+    pub(crate) fn open(&self, number: u64, header: [u8; 8], block: Bytes) -> Option<Bytes> {
         let Some(key) = &self.0 else { return Some(block) };
         let mut block = Vec::from(block);
         let length = key.open_in_place(nonce(number), Aad::from(header), &mut block).ok()?.len();
@@ -121,7 +121,7 @@ impl FileCipher {
 }
 
 /// A random salt. Tests write the same files each time.
-pub fn new_salt() -> Salt {
+pub(crate) fn new_salt() -> Salt {
     let mut salt = [7; 16];
     if !cfg!(test) {
         SystemRandom::new().fill(&mut salt).expect("the operating system provides random bytes");

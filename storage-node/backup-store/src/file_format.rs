@@ -16,7 +16,7 @@ const TRAILER_BYTES: u64 = 12;
 const TAIL_BYTES: u64 = 64 << 10;
 
 /// The end of a file, from which its reader starts. Not printable: a manifest has hashes of credentials.
-pub struct FileEnd {
+pub(crate) struct FileEnd {
     /// The encryption of all blocks.
     pub cipher: FileCipher,
     /// The size of the file.
@@ -28,7 +28,7 @@ pub struct FileEnd {
 }
 
 /// Writes the header of a file.
-pub fn begin(key: Option<&EncryptionKey>, file: &mut Vec<u8>) -> FileCipher {
+pub(crate) fn begin(key: Option<&EncryptionKey>, file: &mut Vec<u8>) -> FileCipher {
     let salt = key.map(|_| new_salt());
     file.put_slice(MAGIC);
     file.put_u8(FORMAT);
@@ -38,7 +38,7 @@ pub fn begin(key: Option<&EncryptionKey>, file: &mut Vec<u8>) -> FileCipher {
 }
 
 /// Writes the last block, which begins at this offset, and the trailer.
-pub fn end(cipher: &FileCipher, offset: u64, last_block: &[u8], file: &mut Vec<u8>) {
+pub(crate) fn end(cipher: &FileCipher, offset: u64, last_block: &[u8], file: &mut Vec<u8>) {
     block::encode(cipher, block::LAST, last_block, file);
     file.put_u64(offset);
     file.put_u32(crc32c::crc32c(&offset.to_be_bytes()));
@@ -46,7 +46,7 @@ pub fn end(cipher: &FileCipher, offset: u64, last_block: &[u8], file: &mut Vec<u
 
 impl FileEnd {
     /// Reads the end of a file, and checks its header.
-    pub async fn read(store: &Store, path: &str) -> Result<Self, BackupError> {
+    pub(crate) async fn read(store: &Store, path: &str) -> Result<Self, BackupError> {
         let damaged = |why: &str| BackupError::Damaged { path: store.name(path), why: why.to_owned() };
         let bytes = store.size(path).await?;
         let blocks_end = bytes.saturating_sub(TRAILER_BYTES);

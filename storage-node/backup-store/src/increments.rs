@@ -185,7 +185,7 @@ impl Catalog {
     }
 
     /// The mark with a name.
-    pub async fn mark(&self, name: &str) -> Result<BackupMark, BackupError> {
+    pub(crate) async fn mark(&self, name: &str) -> Result<BackupMark, BackupError> {
         match self.read_message(&format!("{MARKS}/{name}"), |mark: &BackupMark| mark.name == name).await {
             Err(BackupError::NotFound(_)) => Err(BackupError::NotFound(format!("mark {name:?}"))),
             mark => mark,

@@ -36,7 +36,7 @@
 
 mod block;
 mod bucket_digest;
-pub mod catalog;
+mod catalog;
 mod clusters;
 mod damage;
 mod data_file;
@@ -61,7 +61,7 @@ pub use increment_log::IncrementLog;
 pub use internal::restore::format_time;
 pub use inventory::Inventory;
 pub use restore_plan::{ClusterPlan, SavedMetadata, TablePlan};
-pub use retention::{BadRetention, Retention};
-pub use schedule::{BadSchedule, Schedule};
-pub use store::{BackupError, Store, Upload};
+pub use retention::Retention;
+pub use schedule::Schedule;
+pub use store::{BackupError, Store};
 pub use store_url::{BadStoreUrl, StoreUrl};

@@ -45,7 +45,7 @@ impl Retention {
     /// The backups that no rule selects. `ids` are all complete backups, newest first. The newest one
     /// always stays. Those in the future have the time of a wrong clock: they stay, and do not count.
     /// Automatic backups do not count either: they follow an incident, when earlier ones are needed most.
-    pub fn expired<'a>(&self, ids: &'a [String], now_ms: u64) -> Vec<&'a str> {
+    pub(crate) fn expired<'a>(&self, ids: &'a [String], now_ms: u64) -> Vec<&'a str> {
         let started = ids.iter().filter_map(|id| Some((id.as_str(), id::started_ms(id)?)));
         let past = started.filter(|(_, started_ms)| *started_ms <= now_ms);
         let mut selected = self.0.map(|count| (count, None));

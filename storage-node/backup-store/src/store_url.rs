@@ -30,7 +30,7 @@ impl StoreUrl {
     }
 
     /// The options of the object store, such as its endpoint.
-    pub fn options(&self) -> Vec<(String, String)> {
+    pub(crate) fn options(&self) -> Vec<(String, String)> {
         self.0.query_pairs().into_owned().collect()
     }
 }

@@ -261,7 +261,7 @@ impl Backups {
         Ok(CheckBackupStoreResponse { problems, lacks_encryption })
     }
 
-    pub async fn start_job(&self, job: BackupJob) -> Result<BackupJob, Failure> {
+    pub(crate) async fn start_job(&self, job: BackupJob) -> Result<BackupJob, Failure> {
         self.meta.propose(Command::StartJob(StartJob { job: Some(job.clone()) })).await?;
         Ok(job)
     }
@@ -280,7 +280,7 @@ impl Backups {
 
     /// The folder of a cluster in a store, and the URL of the store. That of another cluster is only used if
     /// the request names it or its store.
-    pub async fn find_catalog(&self, source: &BackupSource) -> Result<(Catalog, String), Failure> {
+    pub(crate) async fn find_catalog(&self, source: &BackupSource) -> Result<(Catalog, String), Failure> {
         let (store, url) = self.open_store(source).await?;
         let own = Catalog::new(store.clone(), self.meta.state().await?.cluster().ok_or_else(not_leader)?);
         let is_unnamed = source.cluster.is_empty() && source.cluster_name.is_empty();
@@ -292,7 +292,7 @@ impl Backups {
     }
 
     /// The store of a request, and its URL.
-    pub async fn open_store(&self, source: &BackupSource) -> Result<(Store, String), Failure> {
+    pub(crate) async fn open_store(&self, source: &BackupSource) -> Result<(Store, String), Failure> {
         let url = match source.store.as_str() {
             "" => self.backup_store(&*self.meta.state().await?).ok_or_else(no_store)?,
             store => store.parse().map_err(invalid)?,
@@ -301,7 +301,7 @@ impl Backups {
     }
 
     /// Reads a backup. All fields of the returned source are set.
-    pub async fn find_backup(
+    pub(crate) async fn find_backup(
         &self,
         source: BackupSource,
     ) -> Result<(Catalog, BackupSource, BackupManifest), Failure> {
@@ -315,7 +315,7 @@ impl Backups {
 }
 
 /// The cluster that a request names, or else the only one in a store.
-pub async fn find_cluster(store: &Store, source: &BackupSource) -> Result<Option<Catalog>, Failure> {
+pub(crate) async fn find_cluster(store: &Store, source: &BackupSource) -> Result<Option<Catalog>, Failure> {
     if source.cluster.is_empty() {
         return Box::pin(Catalog::find(store, &source.cluster_name)).await.map_err(to_failure);
     }
@@ -328,13 +328,13 @@ pub async fn find_cluster(store: &Store, source: &BackupSource) -> Result<Option
 }
 
 /// Whether the running restore test needs a backup.
-pub fn is_tested(state: &MetaState, id: &str) -> bool {
+pub(crate) fn is_tested(state: &MetaState, id: &str) -> bool {
     let source = state.running_test().and_then(|test| test.source.as_ref());
     source.is_some_and(|source| source.backup == id)
 }
 
 /// A table that is being restored from a backup, but not for a restore test.
-pub fn restored_from(state: &MetaState, id: &str) -> Option<TableEntry> {
+pub(crate) fn restored_from(state: &MetaState, id: &str) -> Option<TableEntry> {
     let mut tables = state.map().tables.keys().filter_map(|table| state.table_entry(*table));
     tables.find(|entry| {
         let restore = entry.restore.as_ref().filter(|restore| restore.test.is_empty());
@@ -390,7 +390,7 @@ async fn summary(
     })
 }
 
-pub fn no_backup() -> Failure {
+pub(crate) fn no_backup() -> Failure {
     to_failure(BackupError::NotFound("backup".to_owned()))
 }
 
@@ -398,11 +398,11 @@ fn no_store() -> Failure {
     failure::rejected("this cluster has no backup store: set one with `trilith backup store URL`")
 }
 
-pub fn invalid(error: impl std::error::Error) -> Failure {
+pub(crate) fn invalid(error: impl std::error::Error) -> Failure {
     failure::invalid(error.to_string())
 }
 
-pub fn to_failure(error: BackupError) -> Failure {
+pub(crate) fn to_failure(error: BackupError) -> Failure {
     let reason = match error {
         BackupError::NotFound(_) => Reason::NotFound,
         BackupError::Exists(_) => Reason::AlreadyExists,

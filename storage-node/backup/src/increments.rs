@@ -83,7 +83,7 @@ struct AddedIncrement {
 
 impl Increments {
     /// Creates the task of a node.
-    pub fn new(meta: Arc<MetaLeader>, node_calls: Arc<NodeCalls>, stores: Arc<Stores>) -> Arc<Self> {
+    pub(crate) fn new(meta: Arc<MetaLeader>, node_calls: Arc<NodeCalls>, stores: Arc<Stores>) -> Arc<Self> {
         Arc::new(Self {
             meta,
             node_calls,
@@ -94,12 +94,12 @@ impl Increments {
     }
 
     /// The last increment that this node has added to a store.
-    pub fn last_in(&self, store: &StoreUrl) -> Option<Arc<BackupIncrement>> {
+    pub(crate) fn last_in(&self, store: &StoreUrl) -> Option<Arc<BackupIncrement>> {
         self.last.lock().as_ref().filter(|(url, _)| url == store).map(|(_, last)| Arc::clone(last))
     }
 
     /// Adds increments until it is dropped.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         loop {
             self.run_once().await;
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -161,7 +161,7 @@ impl Increments {
     ///
     /// Fails until this metadata leader has added an increment: only then is the timeline in the metadata known to
     /// be right.
-    pub async fn begin_new_tables(&self) -> Result<Vec<u32>, Problem> {
+    pub(crate) async fn begin_new_tables(&self) -> Result<Vec<u32>, Problem> {
         let tables = tables(&*self.meta.state().await?);
         let has_all = |last: &BackupIncrement| tables.iter().all(|table| has_begun(last, table));
         if let Some(store) = self.stores.url()
@@ -266,7 +266,7 @@ impl Increments {
     }
 
     /// Gives the present moment of all tables with continuous backup a name, if they can be restored to it.
-    pub async fn mark(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn mark(&self, name: &str) -> Result<(), Failure> {
         let mut attempts = self.attempts.lock().await;
         if tables(&*self.meta.state().await?).is_empty() {
             let why = "no table has continuous backup: `trilith table alter TABLE --history-backup`";
@@ -351,7 +351,7 @@ async fn last_increment(catalog: &Catalog) -> Result<BackupIncrement, BackupErro
 }
 
 /// The tables with continuous backup that clients can see.
-pub fn tables(state: &MetaState) -> Vec<TableEntry> {
+pub(crate) fn tables(state: &MetaState) -> Vec<TableEntry> {
     tables_of(state).into_iter().filter(is_continuous).collect()
 }
 
@@ -360,7 +360,7 @@ fn buckets_of(tables: &[TableEntry]) -> Vec<BucketRun> {
 }
 
 /// The tables that a backup has: all that clients can see.
-pub fn tables_of(state: &MetaState) -> Vec<TableEntry> {
+pub(crate) fn tables_of(state: &MetaState) -> Vec<TableEntry> {
     let entries = state.map().tables.keys().filter_map(|table| state.table_entry(*table));
     entries.filter(|entry| entry.restore.is_none()).collect()
 }

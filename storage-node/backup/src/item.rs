@@ -27,7 +27,7 @@ impl BucketScan {
     }
 
     /// The scans that read a part of a partition in one pass.
-    pub fn all_of(part: Descriptor) -> Vec<Self> {
+    pub(crate) fn all_of(part: Descriptor) -> Vec<Self> {
         match part.layout.is(ItemOrder::ByBucket) {
             true => part.buckets.iter().map(|bucket| Self::of_bucket(part, bucket)).collect(),
             false => vec![Self::new(part)],
@@ -35,18 +35,18 @@ impl BucketScan {
     }
 
     /// Reads the items of all its buckets in one order.
-    pub fn new(part: Descriptor) -> Self {
+    pub(crate) fn new(part: Descriptor) -> Self {
         Self { part, next_key: Bytes::new(), next_tree_node: 0 }
     }
 
     /// The bucket under which a backup has these items.
-    pub fn first_bucket(&self) -> Bucket {
+    pub(crate) fn first_bucket(&self) -> Bucket {
         self.part.buckets.first
     }
 
     /// Visits the next items and tree nodes until `bytes_left` is used up. Returns whether there are more. The
     /// state must be the same in all calls.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         view: &dyn StateView,
         bytes_left: &mut usize,

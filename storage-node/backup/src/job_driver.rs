@@ -53,7 +53,7 @@ const MAX_ERROR_PAUSE: Duration = Duration::from_secs(30);
 const MAX_JOB_TIME: Duration = Duration::from_secs(24 * 3_600);
 
 /// Drives the running job of a cluster.
-pub struct JobDriver {
+pub(crate) struct JobDriver {
     meta: Arc<MetaLeader>,
     node_calls: Arc<NodeCalls>,
     stores: Arc<Stores>,
@@ -86,7 +86,7 @@ enum Step {
 
 impl JobDriver {
     /// Creates a driver. It is active while this node is the metadata leader.
-    pub fn new(backups: &Backups) -> Self {
+    pub(crate) fn new(backups: &Backups) -> Self {
         Self {
             meta: Arc::clone(&backups.meta),
             node_calls: Arc::clone(&backups.node_calls),
@@ -105,7 +105,7 @@ impl JobDriver {
     }
 
     /// Runs until it is dropped.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         loop {
             let is_busy = Box::pin(self.run_once()).await;
             tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL }).await;

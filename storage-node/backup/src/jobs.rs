@@ -14,7 +14,7 @@ pub struct JobProgress {
 }
 
 /// Why a job makes no progress now.
-pub struct Problem(pub String);
+pub(crate) struct Problem(pub String);
 
 impl JobProgress {
     /// A job with its progress.
@@ -28,7 +28,7 @@ impl JobProgress {
     }
 
     /// How much of a job is done.
-    pub fn bytes_of(&self, job: &BackupJob) -> u64 {
+    pub(crate) fn bytes_of(&self, job: &BackupJob) -> u64 {
         let known = self.last_of_kind(job).lock();
         if known.job.as_ref().is_some_and(|other| other.id == job.id) { known.bytes } else { 0 }
     }
@@ -38,7 +38,7 @@ impl JobProgress {
         if job.kind() == backup_job::Kind::RestoreTest { &self.test } else { &self.job }
     }
 
-    pub fn update(&self, job: &BackupJob, change: impl FnOnce(&mut JobStatus)) {
+    pub(crate) fn update(&self, job: &BackupJob, change: impl FnOnce(&mut JobStatus)) {
         let mut known = self.last_of_kind(job).lock();
         if known.job.as_ref().is_none_or(|other| other.id != job.id) {
             *known = JobStatus { job: Some(job.clone()), ..JobStatus::default() };
@@ -65,34 +65,34 @@ impl From<BadStoreUrl> for Problem {
     }
 }
 
-pub fn new_job(started_ms: u64) -> BackupJob {
+pub(crate) fn new_job(started_ms: u64) -> BackupJob {
     BackupJob { id: id::create(started_ms, random::next_u64()), started_ms, ..BackupJob::default() }
 }
 
 /// A job that backs up the cluster.
-pub fn new_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
+pub(crate) fn new_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
     let job = new_job(started_ms);
     BackupJob { source: Some(source(cluster, store, &job.id)), ..job }
 }
 
 /// A backup that the monitor starts. Retention recognises it by its id.
-pub fn new_automatic_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
+pub(crate) fn new_automatic_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
     let id = id::create_automatic(started_ms, random::next_u64());
     BackupJob { source: Some(source(cluster, store, &id)), id, started_ms, ..BackupJob::default() }
 }
 
 /// A restore test of a backup.
-pub fn new_test(source: BackupSource, started_ms: u64) -> BackupJob {
+pub(crate) fn new_test(source: BackupSource, started_ms: u64) -> BackupJob {
     BackupJob { source: Some(source), kind: backup_job::Kind::RestoreTest.into(), ..new_job(started_ms) }
 }
 
-pub fn source(cluster: ClusterId, store: &StoreUrl, backup: &str) -> BackupSource {
+pub(crate) fn source(cluster: ClusterId, store: &StoreUrl, backup: &str) -> BackupSource {
     let cluster = cluster.to_bytes().to_vec().into();
     BackupSource { store: store.to_string(), cluster, backup: backup.to_owned(), ..BackupSource::default() }
 }
 
 /// The restore of a cluster can begin with a failure. Callers see it only at the end.
-pub fn without_early_failure(mut job: BackupJob) -> BackupJob {
+pub(crate) fn without_early_failure(mut job: BackupJob) -> BackupJob {
     if job.ended_ms == 0 {
         job.failure.clear();
     }

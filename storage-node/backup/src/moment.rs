@@ -11,12 +11,13 @@ use placement::NodeId;
 
 /// The longest time for which writes are held, in each attempt to take a moment. A hold ends as soon as the state
 /// is pinned, which takes about four round trips. So only a slow network or a busy node uses the later ones.
-pub const HOLDS: [Duration; 4] = [Duration::from_millis(100), Duration::from_millis(400), MAX_HOLD, MAX_HOLD];
-pub const MAX_HOLD: Duration = Duration::from_secs(1);
+pub(crate) const HOLDS: [Duration; 4] =
+    [Duration::from_millis(100), Duration::from_millis(400), MAX_HOLD, MAX_HOLD];
+pub(crate) const MAX_HOLD: Duration = Duration::from_secs(1);
 
 /// Holds the writes to all partitions, and pins the state of all nodes, if the writes to enough buckets are
 /// held. Returns the buckets that were held until then.
-pub async fn take(
+pub(crate) async fn take(
     meta: &MetaLeader,
     node_calls: &NodeCalls,
     moment: &Bytes,

@@ -38,7 +38,7 @@ const CHECKED_NEW_INCREMENTS: usize = 12;
 const CHECKED_OLD_INCREMENTS: usize = 48;
 
 /// Starts a backup if the newest one is damaged, lacks a table with continuous backup, or has a gap after it.
-pub struct BackupMonitor {
+pub(crate) struct BackupMonitor {
     meta: Arc<MetaLeader>,
     stores: Arc<Stores>,
     increments: Arc<Increments>,
@@ -73,7 +73,7 @@ struct StoreCheck {
 
 impl BackupMonitor {
     /// Creates the task of a node.
-    pub fn new(meta: Arc<MetaLeader>, stores: Arc<Stores>, increments: Arc<Increments>) -> Arc<Self> {
+    pub(crate) fn new(meta: Arc<MetaLeader>, stores: Arc<Stores>, increments: Arc<Increments>) -> Arc<Self> {
         Arc::new(Self {
             meta,
             stores,
@@ -85,23 +85,23 @@ impl BackupMonitor {
     }
 
     /// Requests a check, because the store has changed or damage was found.
-    pub fn check_soon(&self) {
+    pub(crate) fn check_soon(&self) {
         self.is_check_requested.store(true, Ordering::Relaxed);
     }
 
     /// Starts a backup without the usual pause, if one is needed. A mark waits for it.
-    pub fn expedite_backup(&self) {
+    pub(crate) fn expedite_backup(&self) {
         self.is_backup_awaited.store(true, Ordering::Relaxed);
         self.check_soon();
     }
 
     /// The job before the last automatic backup. Its caller may still ask for the result.
-    pub fn replaced_job(&self) -> Option<BackupJob> {
+    pub(crate) fn replaced_job(&self) -> Option<BackupJob> {
         self.replaced_job.lock().clone()
     }
 
     /// Runs until it is dropped.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut known = MonitorState::default();
         loop {
             Box::pin(self.run_once(&mut known)).await;

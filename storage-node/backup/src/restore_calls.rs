@@ -203,7 +203,7 @@ impl Backups {
 }
 
 /// The command that restores a table of a backup. A smaller cluster gives it fewer replicas.
-pub fn restore_command(
+pub(crate) fn restore_command(
     meta: &MetaLeader,
     state: &MetaState,
     name: &TableName,
@@ -231,7 +231,7 @@ pub fn restore_command(
 }
 
 /// Completes the plan of a table with the URL of its store.
-pub fn in_store(restore: TableRestore, store: &str) -> TableRestore {
+pub(crate) fn in_store(restore: TableRestore, store: &str) -> TableRestore {
     let source = restore.source.map(|source| BackupSource { store: store.to_owned(), ..source });
     let until_ms =
         if simulation::is_enabled(Rule::RestoresEndAtTheirTime) { restore.until_ms } else { u64::MAX };

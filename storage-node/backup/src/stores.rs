@@ -34,7 +34,7 @@ impl Stores {
     }
 
     /// The current settings of backups.
-    pub fn config(&self) -> Arc<NodeConfig> {
+    pub(crate) fn config(&self) -> Arc<NodeConfig> {
         self.config.get()
     }
 
@@ -45,7 +45,7 @@ impl Stores {
 
     /// Opens a store. The credentials are read each time, so that changed ones apply without a
     /// restart.
-    pub fn open(&self, url: &StoreUrl) -> Result<Store, BackupError> {
+    pub(crate) fn open(&self, url: &StoreUrl) -> Result<Store, BackupError> {
         self.opener.open(url, self.config().backup_credentials.as_deref())
     }
 }

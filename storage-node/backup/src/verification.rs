@@ -16,11 +16,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of a backup that is being verified.
 #[derive(Debug, Default)]
-pub struct Verification(Mutex<Option<RunningPart>>);
+pub(crate) struct Verification(Mutex<Option<RunningPart>>);
 
 /// A part of a backup.
 #[derive(Debug, Clone, PartialEq)]
-pub enum VerifiedPart {
+pub(crate) enum VerifiedPart {
     /// A data file.
     File(BackupFile),
     /// Some increments after the backup.
@@ -37,7 +37,7 @@ struct RunningPart {
 
 impl Verification {
     /// Compares files with their checksums. None: the result is not known at the deadline. Call again.
-    pub async fn verify(
+    pub(crate) async fn verify(
         &self,
         catalog: &Catalog,
         source: &BackupSource,

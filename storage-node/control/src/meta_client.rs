@@ -319,7 +319,7 @@ pub(super) mod tests {
     use super::*;
     use crate::meta_leader::{MetaLeader, is_not_leader};
 
-    pub fn client_of(host: &Host, known: Vec<String>) -> Arc<MetaClient> {
+    pub(crate) fn client_of(host: &Host, known: Vec<String>) -> Arc<MetaClient> {
         let map = watch::Sender::new(Arc::default()).subscribe();
         MetaClient::new(
             ClusterId::from_bytes(&[1; 16]).unwrap(),

@@ -50,7 +50,7 @@ pub struct MetaLeader {
     /// Notified when a report was received.
     pub report_received: Notify,
     /// Notified when the scheduler has new work.
-    pub work_available: Notify,
+    pub(crate) work_available: Notify,
 }
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ pub struct ClusterView {
     reports: Reports,
     now_ms: u64,
     /// The term in which this node leads the meta group; 0: it does not.
-    pub term: u64,
+    pub(crate) term: u64,
 }
 
 impl ClusterView {
@@ -372,7 +372,7 @@ impl MetaLeader {
     }
 
     /// The leaders of all partitions, as reported.
-    pub fn leaders(&self) -> Leaders {
+    pub(crate) fn leaders(&self) -> Leaders {
         let view = self.view();
         view.reports.groups(&view.alive()).leaders()
     }

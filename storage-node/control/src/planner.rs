@@ -48,7 +48,7 @@ impl Planner {
         Arc::new(Self { meta, config, memory: Mutex::default() })
     }
 
-    pub fn mode(&self) -> RebalanceMode {
+    pub(crate) fn mode(&self) -> RebalanceMode {
         self.config.get().rebalance
     }
 

@@ -35,10 +35,10 @@ use super::wait_sampler::WaitSampler;
 use crate::cluster_admin::compaction::Compactor;
 
 /// Lists the Redis connections of this node. It is not set without a Redis listener.
-pub type ClientList = OnceLock<Box<dyn Fn(&ListClientsRequest) -> ListClientsResponse + Send + Sync>>;
+pub(crate) type ClientList = OnceLock<Box<dyn Fn(&ListClientsRequest) -> ListClientsResponse + Send + Sync>>;
 
 /// The parts of this node that execute such requests.
-pub struct Handlers {
+pub(crate) struct Handlers {
     pub id: NodeId,
     pub channels: Arc<Channels>,
     pub committed_messages: Arc<CommittedMessages>,
@@ -61,8 +61,8 @@ macro_rules! node_calls {
             fn dispatch(&self, name: &str, request: Bytes) -> Option<RunningCall<'_>> {
                 match name {
                     $($request::NAME => {
-                        let $node = self;
                         type Response = <$request as NodeCall>::Response;
+                        let $node = self;
                         Some(handle::<$request, Response, _>(request, |$call| async move { $handler }))
                     })*
                     _ => None,

@@ -25,17 +25,17 @@ use tokio::time::Instant;
 use self::compaction::{CompactionTurn, Compactions};
 
 mod cluster;
-pub mod compaction;
+pub(crate) mod compaction;
 mod moves;
 mod nodes;
 mod settings;
-pub mod table_readiness;
+pub(crate) mod table_readiness;
 mod tables;
 mod users;
 
 /// Sends admin calls to the metadata leader, and dispatches them there. It has a field for each group in the
 /// table of calls, and that has a method for each call.
-pub struct ClusterAdmin {
+pub(crate) struct ClusterAdmin {
     meta_client: Arc<MetaClient>,
     cluster: cluster::Cluster,
     pub nodes: nodes::Nodes,
@@ -50,10 +50,10 @@ pub struct ClusterAdmin {
 }
 
 /// A call that has a handler on the metadata leader.
-pub trait LeaderCall: AdminCall {}
+pub(crate) trait LeaderCall: AdminCall {}
 
 impl ClusterAdmin {
-    pub fn new(
+    pub(crate) fn new(
         meta: &Arc<MetaLeader>,
         node_calls: &Arc<NodeCalls>,
         clocks: NodeClock,
@@ -92,7 +92,11 @@ impl ClusterAdmin {
     }
 
     /// Executes a call on the metadata leader, wherever it is. This checks no rights.
-    pub async fn call<C: LeaderCall>(&self, call: &C, deadline: Instant) -> Result<C::Response, Failure> {
+    pub(crate) async fn call<C: LeaderCall>(
+        &self,
+        call: &C,
+        deadline: Instant,
+    ) -> Result<C::Response, Failure> {
         decode(C::NAME, self.send(C::NAME, call.encode_to_vec().into(), call.rule().1, deadline).await?)
     }
 

@@ -37,21 +37,21 @@ pub struct SilentNode {
 }
 
 impl<'a> Viewer<'a> {
-    pub fn new(access: &'a AccessControl, caller: &'a Caller) -> Self {
+    pub(crate) fn new(access: &'a AccessControl, caller: &'a Caller) -> Self {
         Self { access, caller }
     }
 
     /// The key may have been cut, so the caller needs the right for all keys that begin with it.
-    pub fn may_read(&self, table: &str, prefix: &[u8]) -> bool {
+    pub(crate) fn may_read(&self, table: &str, prefix: &[u8]) -> bool {
         self.may(Action::Keys { table, prefix, right: Right::Read })
     }
 
     /// Whether the caller may see the name, the connections and the scripts of a user.
-    pub fn may_see(&self, user: &str) -> bool {
+    pub(crate) fn may_see(&self, user: &str) -> bool {
         user == self.caller.user_name() || self.is_admin()
     }
 
-    pub fn is_admin(&self) -> bool {
+    pub(crate) fn is_admin(&self) -> bool {
         self.may(Action::Administer)
     }
 

@@ -6,7 +6,7 @@ use runtime::observability::metrics::Registry;
 use storage::RocksState;
 
 /// Exports the metrics of compactions until the state is closed.
-pub fn export(registry: &Registry, state: &Arc<RocksState>) {
+pub(crate) fn export(registry: &Registry, state: &Arc<RocksState>) {
     let of_state = |read: fn(&RocksState) -> u64| {
         let state = Arc::downgrade(state);
         move || state.upgrade().map_or(0, |state| read(&state))

@@ -74,7 +74,7 @@ fn read_cache_bytes(config: &NodeConfig) -> usize {
 }
 
 /// Adds a read cache for single items to a state engine.
-pub fn with_read_cache(state: Arc<dyn StateEngine>, node: &Node) -> Arc<dyn StateEngine> {
+pub(crate) fn with_read_cache(state: Arc<dyn StateEngine>, node: &Node) -> Arc<dyn StateEngine> {
     let items = ReadCache::of(state, read_cache_bytes(&node.config));
     memory_metrics::export_read_cache(node.metrics.registry(), &items);
     items

@@ -39,17 +39,17 @@ mod admin;
 mod bootstrap;
 mod calls;
 mod catch_up;
-pub mod cluster_admin;
+mod cluster_admin;
 mod cluster_metrics;
 mod compaction_metrics;
 pub mod databases;
 mod default_table;
 mod events;
 mod maintenance;
-pub mod member;
+mod member;
 mod memory_metrics;
 mod metrics_recorder;
-pub mod peer_service;
+mod peer_service;
 mod readiness;
 mod rejoin;
 mod reporter;
@@ -63,10 +63,11 @@ mod top;
 mod wait_sampler;
 
 pub use admin::ReceivedCall;
-pub use calls::ClientList;
+pub(crate) use calls::ClientList;
 pub use cluster_metrics::SilentNode;
 use databases::{RocksDatabases, Storage};
-pub use member::{Member, MemberError};
+pub use member::Member;
+pub(crate) use member::MemberError;
 pub use peer_service::PeerService;
 pub use readiness::NotReady;
 
@@ -88,11 +89,11 @@ pub struct Node {
     pub traces: Arc<Traces>,
     pub folder: Arc<DataFolder>,
     /// Encrypts the data. None: the data folder is not encrypted.
-    pub cipher: Option<Cipher>,
+    pub(crate) cipher: Option<Cipher>,
     /// The advertised addresses.
     pub addresses: Addresses,
     /// The disk usage.
-    pub disk: Arc<DiskMonitor>,
+    pub(crate) disk: Arc<DiskMonitor>,
     /// The damaged files, and the errors of the disk.
     pub damage: Arc<Damage>,
     /// The limits on requests, and the memory pools.
@@ -114,7 +115,7 @@ pub struct Node {
     /// Opens the databases.
     storage: Arc<dyn Storage>,
     /// The stores of backups.
-    pub stores: Arc<Stores>,
+    pub(crate) stores: Arc<Stores>,
     /// When the process started.
     pub started_at: Instant,
     member: RwLock<Option<Arc<Member>>>,
@@ -288,7 +289,7 @@ Failure::new(Reason::NoCluster, message)
     }
 
     /// The entry of this node for the meta group.
-    pub fn entry(&self, node: NodeId) -> NodeEntry {
+    pub(crate) fn entry(&self, node: NodeId) -> NodeEntry {
         NodeEntry {
             node: placement::convert::node_bytes(node),
             name: self.config.name.clone(),

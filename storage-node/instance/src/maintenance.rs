@@ -68,7 +68,7 @@ const GARBAGE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 const GARBAGE_SEARCH_PAUSE_FACTOR: u32 = 50;
 
 /// Removes expired items in all partitions whose leader is on this node.
-pub async fn expire(groups: Arc<Groups>) {
+pub(crate) async fn expire(groups: Arc<Groups>) {
     let active = Arc::new(Mutex::new(HashSet::new()));
     loop {
         for group in groups.matching(Group::has_expiring_items) {
@@ -92,7 +92,7 @@ pub async fn expire(groups: Arc<Groups>) {
 
 /// Sends changed table settings to the groups whose leader is on this node, and removes their old
 /// history.
-pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk: Arc<DiskMonitor>) {
+pub(crate) async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk: Arc<DiskMonitor>) {
     let active = Arc::new(Mutex::new(HashSet::new()));
     loop {
         tokio::time::sleep(TABLE_SETTINGS_INTERVAL).await;
@@ -136,7 +136,7 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
 
 /// Drops expired retry records, and keeps the client sessions of all replicas within their part of the memory.
 /// Each node does so for the partitions that it leads. Compiled schemas take from the same part.
-pub async fn trim_sessions(router: Arc<Router>, memory: MemoryBudget) {
+pub(crate) async fn trim_sessions(router: Arc<Router>, memory: MemoryBudget) {
     let load = &router.admission().load;
     loop {
         tokio::time::sleep(SESSION_CHECK_INTERVAL).await;
@@ -161,7 +161,7 @@ pub async fn trim_sessions(router: Arc<Router>, memory: MemoryBudget) {
 }
 
 /// The memory of the client sessions of these replicas.
-pub fn session_bytes(groups: &[Arc<Group>]) -> u64 {
+pub(crate) fn session_bytes(groups: &[Arc<Group>]) -> u64 {
     groups.iter().map(|group| group.applied().sessions().bytes as u64).sum()
 }
 
@@ -202,7 +202,12 @@ fn largest_share(mut used: Vec<u64>, mut total: u64) -> Option<u64> {
 }
 
 /// Purges the Raft logs after enough writes, or after enough time.
-pub async fn purge_logs(groups: Arc<Groups>, log: Arc<Log>, disk: Arc<DiskMonitor>, buffer_bytes: usize) {
+pub(crate) async fn purge_logs(
+    groups: Arc<Groups>,
+    log: Arc<Log>,
+    disk: Arc<DiskMonitor>,
+    buffer_bytes: usize,
+) {
     let threshold = (buffer_bytes as f64 * PURGE_BUFFER_FRACTION) as u64;
     let mut bytes = log.metrics().bytes();
     let mut last = clock::now();
@@ -237,7 +242,7 @@ pub async fn purge_logs(groups: Arc<Groups>, log: Arc<Log>, disk: Arc<DiskMonito
 
 /// Flushes the state if its log is small, but would take long to replay. After a crash, a node serves only when it
 /// has done that.
-pub async fn limit_replay(groups: Arc<Groups>) {
+pub(crate) async fn limit_replay(groups: Arc<Groups>) {
     loop {
         tokio::time::sleep(REPLAY_CHECK_INTERVAL).await;
         let is_slow = groups.engine().has_slow_reads();
@@ -253,7 +258,7 @@ pub async fn limit_replay(groups: Arc<Groups>) {
 
 /// Compacts files with many deleted items while the disk is nearly full. Without new writes,
 /// RocksDB would not start these compactions.
-pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>) {
+pub(crate) async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>) {
     let is_needed = || disk.is_nearly_full() && disk.has_room_for_file();
     loop {
         tokio::time::sleep(COMPACTION_CHECK_INTERVAL).await;
@@ -285,7 +290,7 @@ pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>
 }
 
 /// Adapts the state database to its load and its disk.
-pub async fn tune_state(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
+pub(crate) async fn tune_state(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
     loop {
         tokio::time::sleep(TUNING_INTERVAL).await;
         let files = Arc::clone(&files);
@@ -297,7 +302,7 @@ pub async fn tune_state(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
 }
 
 /// Finds large values that were overwritten or deleted, so that their space can be freed.
-pub async fn find_garbage(files: Arc<dyn StateFiles>, groups: Arc<Groups>, disk: Arc<DiskMonitor>) {
+pub(crate) async fn find_garbage(files: Arc<dyn StateFiles>, groups: Arc<Groups>, disk: Arc<DiskMonitor>) {
     let mut pause = GARBAGE_SEARCH_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;

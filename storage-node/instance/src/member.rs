@@ -87,20 +87,20 @@ pub enum MemberError {
 
 /// A node's membership in its cluster.
 pub struct Member {
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     pub node: NodeId,
     /// The replicas on this node.
     pub groups: Arc<Groups>,
     /// Routes operations to the leaders of partitions.
     pub router: Arc<Router>,
     /// Connections to the metadata leader.
-    pub meta_client: Arc<MetaClient>,
+    pub(crate) meta_client: Arc<MetaClient>,
     /// This node's state as metadata leader.
-    pub meta: Arc<MetaLeader>,
+    pub(crate) meta: Arc<MetaLeader>,
     pub(super) admin: ClusterAdmin,
     planner: Arc<Planner>,
     /// Handles requests from other nodes.
-    pub inbound: Arc<Inbound>,
+    pub(crate) inbound: Arc<Inbound>,
     pub node_calls: Arc<NodeCalls>,
     /// Sends published messages to all nodes.
     pub broadcast: Broadcast,
@@ -196,7 +196,7 @@ fn extra_granted_lease(node: &Arc<Node>, identity: &Identity) -> Result<Duration
 
 impl Member {
     /// Opens the databases, starts the existing replicas, and starts all background tasks.
-    pub async fn open(node: &Arc<Node>, identity: &Identity) -> Result<Arc<Self>, MemberError> {
+    pub(crate) async fn open(node: &Arc<Node>, identity: &Identity) -> Result<Arc<Self>, MemberError> {
         let cluster = identity.cluster.ok_or(MemberError::NoCluster)?;
         let id = identity.node;
         let Databases { log, state: engine, files } = Databases::open(node).await?;
@@ -430,12 +430,12 @@ impl Member {
     }
 
     /// Ends watches and streams of operations, so that the connections of clients can close.
-    pub fn end_streams(&self) {
+    pub(crate) fn end_streams(&self) {
         self.closing.cancel();
     }
 
     /// Rejects new operations, completes the active ones, and ends the connections of other nodes.
-    pub async fn end_operations(&self) {
+    pub(crate) async fn end_operations(&self) {
         self.router.in_flight.close();
         if tokio::time::timeout(OPERATIONS_TIMEOUT, self.router.in_flight.wait_idle()).await.is_err() {
             tracing::warn!("some operations were aborted by the shutdown");
@@ -444,7 +444,7 @@ impl Member {
     }
 
     /// Stops all tasks and closes the databases. All acknowledged writes are on disk.
-    pub fn stop(&self) -> BoxFuture<'_, ()> {
+    pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.closing.cancel();
             self.inbound.close();

@@ -18,7 +18,7 @@ const USED: &str = "trilith_memory_used_bytes";
 const USED_HELP: &str = "Memory used by a component of the node.";
 
 /// Exports the memory budgets and storage options. They do not change while the node runs.
-pub fn export_budgets(registry: &Registry, config: &NodeConfig) {
+pub(crate) fn export_budgets(registry: &Registry, config: &NodeConfig) {
     let parts = MemoryBudget::from(config);
     let set = |part, bytes| {
         let help = "Memory budget of a component of the node.";
@@ -43,14 +43,14 @@ pub fn export_budgets(registry: &Registry, config: &NodeConfig) {
     registry.register("trilith_storage_info", help, &labels, Gauge::default()).set(1);
 }
 
-pub fn export_scripts(registry: &Registry, scripts: &Arc<Scripts>) {
+pub(crate) fn export_scripts(registry: &Registry, scripts: &Arc<Scripts>) {
     let scripts = Arc::downgrade(scripts);
     let bytes = move || scripts.upgrade().map_or(0, |scripts| scripts.used_bytes());
     registry.gauge_fn(USED, USED_HELP, &[("part", "scripts")], bytes);
 }
 
 /// Exports the parts of `replicas` that depend on the use of their tables.
-pub fn export_replicas(registry: &Registry, groups: &Arc<Groups>, schemas: &Arc<Schemas>) {
+pub(crate) fn export_replicas(registry: &Registry, groups: &Arc<Groups>, schemas: &Arc<Schemas>) {
     let schemas = Arc::clone(schemas);
     registry.gauge_fn(USED, USED_HELP, &[("part", "schemas")], move || schemas.used_bytes());
     let groups = Arc::downgrade(groups);
@@ -58,7 +58,7 @@ pub fn export_replicas(registry: &Registry, groups: &Arc<Groups>, schemas: &Arc<
     registry.gauge_fn(USED, USED_HELP, &[("part", "sessions")], bytes);
 }
 
-pub fn export_pools(registry: &Registry, pools: &Pools) {
+pub(crate) fn export_pools(registry: &Registry, pools: &Pools) {
     for (part, pool) in pools.named() {
         let pool = Arc::clone(pool);
         registry.gauge_fn(USED, USED_HELP, &[("part", part)], move || pool.used());
@@ -66,7 +66,7 @@ pub fn export_pools(registry: &Registry, pools: &Pools) {
 }
 
 /// Exports the memory usage of the databases until they are closed.
-pub fn export_usage(registry: &Registry, log: &Arc<Log>, state: &Arc<RocksState>) {
+pub(crate) fn export_usage(registry: &Registry, log: &Arc<Log>, state: &Arc<RocksState>) {
     let of_state = |read: fn(&RocksState) -> u64| {
         let state = Arc::downgrade(state);
         move || state.upgrade().map_or(0, |state| read(&state))
@@ -89,7 +89,7 @@ pub fn export_usage(registry: &Registry, log: &Arc<Log>, state: &Arc<RocksState>
 }
 
 /// Exports the memory usage of the read cache and the order cache until the state is closed.
-pub fn export_read_cache(registry: &Registry, cache: &Arc<ReadCache>) {
+pub(crate) fn export_read_cache(registry: &Registry, cache: &Arc<ReadCache>) {
     let export = |part, read: fn(&ReadCache) -> usize| {
         let cache = Arc::downgrade(cache);
         let bytes = move || cache.upgrade().map_or(0, |cache| read(&cache));

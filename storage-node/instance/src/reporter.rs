@@ -44,7 +44,7 @@ const REPORTS_PER_FULL_LIST: u64 = 30;
 const REPORT_PAUSE_FACTOR: u32 = 10;
 
 /// Sends the reports of a node.
-pub struct Reporter {
+pub(crate) struct Reporter {
     pub cluster: ClusterId,
     /// This node.
     pub node: NodeId,
@@ -81,7 +81,7 @@ pub struct Reporter {
 
 impl Reporter {
     /// Runs until it is dropped.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let began = clock::now();
         let mut last = None::<tokio::time::Instant>;
         // The partitions that this node leads: in the last report, and at the last check.

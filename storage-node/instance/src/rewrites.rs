@@ -23,7 +23,7 @@ enum Step {
 /// Proposes step after step, and never returns. After each step it pauses for as long as the
 /// step took, so it uses at most half of the node's capacity. The progress is in the
 /// partition's state, so a new leader continues.
-pub async fn run(router: Arc<Router>) {
+pub(crate) async fn run(router: Arc<Router>) {
     loop {
         let map = router.map();
         let mut made_progress = false;

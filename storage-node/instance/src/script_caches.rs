@@ -19,7 +19,7 @@ use tokio::sync::watch;
 /// The timeout for the response of a node.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub struct ScriptCaches {
+pub(crate) struct ScriptCaches {
     /// This node.
     pub node: NodeId,
     pub map: watch::Receiver<Arc<MapCache>>,

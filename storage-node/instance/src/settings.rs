@@ -43,7 +43,7 @@ impl Node {
 
 /// Watches the cluster settings. Stores a copy for the next start, and applies those that need no
 /// restart.
-pub async fn apply_changes(
+pub(crate) async fn apply_changes(
     node: Arc<Node>,
     mut map: watch::Receiver<Arc<MapCache>>,
     throttle: Arc<SnapshotThrottle>,

@@ -32,7 +32,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 10;
 
 /// The sizes of the replicas whose tables have a quota.
 #[derive(Debug, Default)]
-pub struct QuotaSizes {
+pub(crate) struct QuotaSizes {
     measured: Mutex<HashMap<ReplicaId, Measurement>>,
 }
 
@@ -45,7 +45,7 @@ struct Measurement {
 }
 
 /// Keeps the sizes up to date.
-pub struct QuotaMeter {
+pub(crate) struct QuotaMeter {
     pub router: Arc<Router>,
     pub sizes: Arc<QuotaSizes>,
     /// The most that can be written without a flush.
@@ -55,7 +55,7 @@ pub struct QuotaMeter {
 
 impl QuotaSizes {
     /// What counts of a replica whose files have this size.
-    pub fn counted_bytes(&self, replica: ReplicaId, file_bytes: u64) -> u64 {
+    pub(crate) fn counted_bytes(&self, replica: ReplicaId, file_bytes: u64) -> u64 {
         let last = self.measured.lock().get(&replica).copied();
         last.map_or(file_bytes, |last| last.current_bytes + file_bytes.saturating_sub(last.max_file_bytes))
     }
@@ -63,7 +63,7 @@ impl QuotaSizes {
 
 impl QuotaMeter {
     /// Runs until it is dropped.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         // For each table, the sum of the applied indexes at its last measurement.
         let mut measured: BTreeMap<TableId, u64> = BTreeMap::new();
         let mut pause = MIN_PAUSE;

@@ -25,7 +25,7 @@ const INTERVALS_MS: [u64; 10] = [53, 127, 89, 149, 61, 113, 71, 139, 97, 101];
 /// Timers are late by up to this much on an idle machine.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(2);
 
-pub struct WaitSampler {
+pub(crate) struct WaitSampler {
     metrics: Arc<Metrics>,
     groups: Arc<Groups>,
     log: Arc<Log>,
@@ -46,7 +46,7 @@ struct Totals {
 }
 
 impl WaitSampler {
-    pub fn new(
+    pub(crate) fn new(
         metrics: &Arc<Metrics>,
         groups: Arc<Groups>,
         log: Arc<Log>,
@@ -55,7 +55,7 @@ impl WaitSampler {
         Arc::new(Self { metrics: Arc::clone(metrics), groups, log, meta, totals: Mutex::default() })
     }
 
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut delays = (Duration::ZERO, 0);
         let mut states = Vec::new();
         loop {
@@ -74,7 +74,7 @@ impl WaitSampler {
     }
 
     /// Who has caused the load of this node, and where its requests have waited.
-    pub fn top(&self, request: &TopRequest) -> TopResponse {
+    pub(crate) fn top(&self, request: &TopRequest) -> TopResponse {
         let requests = &self.metrics.requests;
         let calls = requests.calls();
         let states = self.states().into_iter().map(|state| state.name().to_owned()).collect();

@@ -8,7 +8,7 @@ use super::number;
 use super::text::{Json, Kind};
 
 /// Whether two values are equal.
-pub fn equal(left: Json<'_>, right: Json<'_>) -> bool {
+pub(crate) fn equal(left: Json<'_>, right: Json<'_>) -> bool {
     if left.text() == right.text() {
         return true;
     }

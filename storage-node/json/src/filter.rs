@@ -28,7 +28,7 @@ use super::path::{Path, PathError};
 use super::text::{Json, Kind};
 
 /// The most bytes of a filter.
-pub const MAX_FILTER_BYTES: usize = 4096;
+pub(crate) const MAX_FILTER_BYTES: usize = 4096;
 /// The most nested parentheses and `not` operators.
 const MAX_NESTING: usize = 32;
 

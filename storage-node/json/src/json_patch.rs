@@ -9,7 +9,7 @@ use super::text::{Json, Kind, MAX_DEPTH};
 use super::tree::{Tree, TreeBudget};
 
 /// The most operations of a patch.
-pub const MAX_OPERATIONS: usize = 1_000;
+pub(crate) const MAX_OPERATIONS: usize = 1_000;
 /// The most bytes that the operations of one patch may read and move in total. This takes about 0.2
 /// seconds.
 const MAX_WORK_BYTES: usize = 512 << 20;

@@ -4,14 +4,14 @@
 //! as text ([`text`]), and a patch keeps the bytes of everything that it does not change
 //! ([`tree`]).
 
-pub mod equal;
+mod equal;
 pub mod filter;
 pub mod json_patch;
 pub mod merge_patch;
-pub mod number;
+mod number;
 pub mod patch;
 pub mod path;
-pub mod pointer;
+mod pointer;
 pub mod projection;
 pub mod schema;
 pub mod text;

@@ -14,7 +14,7 @@ struct NormalizedNumber<'a> {
 }
 
 /// Compares two JSON numbers.
-pub fn compare(left: &str, right: &str) -> Ordering {
+pub(crate) fn compare(left: &str, right: &str) -> Ordering {
     let left = NormalizedNumber::of(left);
     let right = NormalizedNumber::of(right);
     match (left.sign(), right.sign()) {

@@ -46,7 +46,7 @@ pub enum PatchError {
 }
 
 /// Encodes the patched value, if it has at most `max_bytes` bytes and not too many levels.
-pub fn encode(tree: &Tree<'_>, max_bytes: usize) -> Result<Vec<u8>, PatchError> {
+pub(crate) fn encode(tree: &Tree<'_>, max_bytes: usize) -> Result<Vec<u8>, PatchError> {
     let extent = tree.size();
     if extent.bytes > max_bytes {
         return Err(PatchError::TooLong);

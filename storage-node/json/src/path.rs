@@ -18,9 +18,9 @@ use serde_json::Value;
 use thiserror::Error;
 
 /// The most bytes of a path.
-pub const MAX_PATH_BYTES: usize = 1024;
+pub(crate) const MAX_PATH_BYTES: usize = 1024;
 /// The most steps of a path.
-pub const MAX_PATH_STEPS: usize = 32;
+pub(crate) const MAX_PATH_STEPS: usize = 32;
 /// The largest index. RFC 9535 limits it to integers that a 64-bit float can represent exactly.
 const MAX_INDEX: i64 = (1 << 53) - 1;
 
@@ -70,7 +70,7 @@ impl Path {
     }
 
     /// Parses the path at the start of a text. Also returns its length in bytes.
-    pub fn parse_prefix(text: &str) -> Result<(Self, usize), PathError> {
+    pub(crate) fn parse_prefix(text: &str) -> Result<(Self, usize), PathError> {
         let mut reader = Parser { text, at: 0 };
         let mut steps = Vec::new();
         if !reader.take('$') {
@@ -92,7 +92,7 @@ impl Path {
 
     /// Whether a selected value passes the test. They are tested in document order, and never collected:
     /// a list of them can be much larger than their text.
-    pub fn any<F: PathTarget>(&self, value: F, mut test: impl FnMut(F) -> bool) -> bool {
+    pub(crate) fn any<F: PathTarget>(&self, value: F, mut test: impl FnMut(F) -> bool) -> bool {
         fn follow<F: PathTarget>(steps: &[Step], value: F, test: &mut impl FnMut(F) -> bool) -> bool {
             let Some((step, rest)) = steps.split_first() else { return test(value) };
             match step {
@@ -120,12 +120,12 @@ impl Path {
     }
 
     /// Whether the path can select more than one value.
-    pub fn may_select_many(&self) -> bool {
+    pub(crate) fn may_select_many(&self) -> bool {
         self.steps.contains(&Step::All)
     }
 
     /// Whether a value selected by `other` can be, or be inside of, a value selected by this path.
-    pub fn may_contain(&self, other: &Self) -> bool {
+    pub(crate) fn may_contain(&self, other: &Self) -> bool {
         let may_match = |(left, right): (&Step, &Step)| match (left, right) {
             (Step::Element(left), Step::Element(right)) => left == right || (*left < 0) != (*right < 0),
             (Step::All, _) | (_, Step::All) => true,
@@ -136,7 +136,7 @@ impl Path {
 
     /// The types of the steps. Two different paths with the same step types never select the same
     /// value.
-    pub fn step_types(&self) -> Vec<u8> {
+    pub(crate) fn step_types(&self) -> Vec<u8> {
         let kind = |step: &Step| match step {
             Step::Member(_) => 0,
             Step::Element(0..) => 1,
@@ -197,7 +197,7 @@ impl PathTarget for &Value {
 }
 
 /// Resolves an index into an array of `count` elements. Negative indexes count from the end.
-pub fn resolve_index(number: i64, count: usize) -> Option<usize> {
+pub(crate) fn resolve_index(number: i64, count: usize) -> Option<usize> {
     match usize::try_from(number) {
         Ok(index) => (index < count).then_some(index),
         Err(_) => count.checked_sub(usize::try_from(number.unsigned_abs()).ok()?),

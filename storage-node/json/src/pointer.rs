@@ -9,18 +9,18 @@ const MAX_POINTER_BYTES: usize = 4096;
 
 /// A parsed pointer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pointer {
+pub(crate) struct Pointer {
     tokens: Vec<Token>,
 }
 
 /// A reference token: the name of a member, or the index of an array element.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Token {
+pub(crate) struct Token {
     text: String,
 }
 
 impl Pointer {
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.len() > MAX_POINTER_BYTES {
             return Err(format!("a pointer has at most {MAX_POINTER_BYTES} bytes"));
         }
@@ -38,17 +38,17 @@ impl Pointer {
     }
 
     /// The number of tokens.
-    pub fn steps(&self) -> usize {
+    pub(crate) fn steps(&self) -> usize {
         self.tokens.len()
     }
 
     /// The last token and those before it; `None` if the pointer refers to the whole value.
-    pub fn split_last(&self) -> Option<(&Token, &[Token])> {
+    pub(crate) fn split_last(&self) -> Option<(&Token, &[Token])> {
         self.tokens.split_last()
     }
 
     /// Whether `other` refers to a value inside of the value that this pointer refers to.
-    pub fn encloses(&self, other: &Self) -> bool {
+    pub(crate) fn encloses(&self, other: &Self) -> bool {
         other.tokens.len() > self.tokens.len() && other.tokens.starts_with(&self.tokens)
     }
 }
@@ -70,12 +70,12 @@ impl Token {
     }
 
     /// The decoded text.
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
     /// The token as an array index, if it is an integer without leading zeros.
-    pub fn as_index(&self) -> Option<u64> {
+    pub(crate) fn as_index(&self) -> Option<u64> {
         let number: u64 = self.text.parse().ok()?;
         (number.to_string() == self.text).then_some(number)
     }

@@ -7,7 +7,7 @@ use super::text::{Json, JsonError};
 use super::tree::quote;
 
 /// The most paths of a request.
-pub const MAX_PATHS: usize = 64;
+pub(crate) const MAX_PATHS: usize = 64;
 /// The most paths that may select the same part of a value. The result contains it once per path.
 pub const MAX_OVERLAPPING_PATHS: usize = 4;
 

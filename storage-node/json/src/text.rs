@@ -10,7 +10,7 @@ use super::path::{PathTarget, resolve_index};
 
 /// The most nesting levels of a value. The limit is needed because some code processes values
 /// recursively.
-pub const MAX_DEPTH: usize = 128;
+pub(crate) const MAX_DEPTH: usize = 128;
 
 /// A validated JSON value as text, without surrounding whitespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Json<'a> {
 
 /// The type of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// `null`
     Null,
     /// `true` or `false`
@@ -68,7 +68,7 @@ impl<'a> Json<'a> {
     }
 
     /// The type of the value.
-    pub fn kind(self) -> Kind {
+    pub(crate) fn kind(self) -> Kind {
         match self.text.as_bytes().first() {
             Some(b'{') => Kind::Object,
             Some(b'[') => Kind::Array,
@@ -81,19 +81,19 @@ impl<'a> Json<'a> {
     }
 
     /// The elements of an array. Other values have none.
-    pub fn elements(self) -> impl Iterator<Item = Json<'a>> {
+    pub(crate) fn elements(self) -> impl Iterator<Item = Json<'a>> {
         let mut walk = ValueIter::into(self.text, b'[');
         std::iter::from_fn(move || walk.next_value())
     }
 
     /// The members of an object in their original order: the name as a JSON string, and the value.
-    pub fn members(self) -> impl Iterator<Item = (Json<'a>, Json<'a>)> {
+    pub(crate) fn members(self) -> impl Iterator<Item = (Json<'a>, Json<'a>)> {
         let mut walk = ValueIter::into(self.text, b'{');
         std::iter::from_fn(move || Some((walk.next_value()?, walk.next_value()?)))
     }
 
     /// The decoded content of a string.
-    pub fn as_string(self) -> Option<Cow<'a, str>> {
+    pub(crate) fn as_string(self) -> Option<Cow<'a, str>> {
         let inner = self.text.strip_prefix('"')?.strip_suffix('"')?;
         if !inner.contains('\\') {
             return Some(Cow::Borrowed(inner));
@@ -102,7 +102,7 @@ impl<'a> Json<'a> {
     }
 
     /// The members in the order of their names. The last member with a name counts.
-    pub fn members_by_name(self) -> impl ExactSizeIterator<Item = (Cow<'a, str>, Json<'a>)> {
+    pub(crate) fn members_by_name(self) -> impl ExactSizeIterator<Item = (Cow<'a, str>, Json<'a>)> {
         let member = move |(name, value)| (self.at(name).as_string().unwrap_or_default(), self.at(value));
         self.member_spans().into_iter().map(member)
     }
@@ -132,7 +132,7 @@ impl<'a> Json<'a> {
     }
 
     /// The number of nesting levels; 0 for a scalar.
-    pub fn depth(self) -> usize {
+    pub(crate) fn depth(self) -> usize {
         let mut depth = 0_usize;
         let mut max = 0;
         for byte in self.bytes_outside_strings() {
@@ -149,7 +149,7 @@ impl<'a> Json<'a> {
     }
 
     /// The text without the content of strings.
-    pub fn bytes_outside_strings(self) -> impl Iterator<Item = u8> {
+    pub(crate) fn bytes_outside_strings(self) -> impl Iterator<Item = u8> {
         let mut in_string = false;
         let mut escaped = false;
         self.text.bytes().filter(move |byte| {
@@ -164,7 +164,7 @@ impl<'a> Json<'a> {
     }
 
     /// Whether this is a string with this content.
-    pub fn string_equals(self, expected: &str) -> bool {
+    pub(crate) fn string_equals(self, expected: &str) -> bool {
         let Some(inner) = self.text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) else {
             return false;
         };

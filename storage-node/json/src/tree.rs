@@ -15,11 +15,11 @@ use super::text::{Json, Kind};
 /// The most memory of a parsed value. A tree can be a hundred times as large as its text.
 pub const MAX_TREE_BYTES: usize = 32 << 20;
 /// The memory of an array element.
-pub const ELEMENT_BYTES: usize = 32;
+pub(crate) const ELEMENT_BYTES: usize = 32;
 /// The memory of a member.
-pub const MEMBER_BYTES: usize = 128;
+pub(crate) const MEMBER_BYTES: usize = 128;
 /// The memory of an object without its members.
-pub const OBJECT_BYTES: usize = 512;
+pub(crate) const OBJECT_BYTES: usize = 512;
 
 /// An upper bound for the memory of the tree of a text, which is found without parsing it.
 pub fn max_tree_bytes(text: &[u8]) -> usize {
@@ -34,13 +34,13 @@ pub fn max_tree_bytes(text: &[u8]) -> usize {
 
 /// Counts the memory of a tree.
 #[derive(Debug, Default)]
-pub struct TreeBudget {
+pub(crate) struct TreeBudget {
     used: usize,
 }
 
 impl TreeBudget {
     /// Counts more memory. Fails over [`MAX_TREE_BYTES`].
-    pub fn take(&mut self, bytes: usize) -> Result<(), PatchError> {
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), PatchError> {
         self.used += bytes;
         if self.used > MAX_TREE_BYTES { Err(PatchError::TooManyParts) } else { Ok(()) }
     }
@@ -48,7 +48,7 @@ impl TreeBudget {
 
 /// A value.
 #[derive(Debug, Clone)]
-pub enum Tree<'a> {
+pub(crate) enum Tree<'a> {
     /// An unchanged value as text.
     Text(Json<'a>),
     /// An opened array.
@@ -59,7 +59,7 @@ pub enum Tree<'a> {
 
 /// The members of an opened object.
 #[derive(Debug, Clone, Default)]
-pub struct Object<'a> {
+pub(crate) struct Object<'a> {
     /// The members in order. `None` for removed members.
     members: Vec<Option<Member<'a>>>,
     /// The indexes of the members by their decoded names.
@@ -74,7 +74,7 @@ struct Member<'a> {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ValueSize {
+pub(crate) struct ValueSize {
     /// The length of the encoded value.
     pub bytes: usize,
     /// The number of nesting levels.
@@ -82,12 +82,12 @@ pub struct ValueSize {
 }
 
 impl Tree<'_> {
-    pub fn empty_object() -> Self {
+    pub(crate) fn empty_object() -> Self {
         Self::Object(Box::default())
     }
 
     /// Opens an array or object. Other values are unchanged.
-    pub fn open(&mut self, budget: &mut TreeBudget) -> Result<(), PatchError> {
+    pub(crate) fn open(&mut self, budget: &mut TreeBudget) -> Result<(), PatchError> {
         let Self::Text(json) = *self else { return Ok(()) };
         match json.kind() {
             Kind::Array => {
@@ -109,7 +109,7 @@ impl Tree<'_> {
     }
 
     /// The memory of the opened containers.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match self {
             Self::Text(_) => 0,
             Self::Array(elements) => {
@@ -123,7 +123,7 @@ impl Tree<'_> {
     }
 
     /// The number of bytes that opening the value would read.
-    pub fn bytes_to_open(&self) -> usize {
+    pub(crate) fn bytes_to_open(&self) -> usize {
         match self {
             Self::Text(json) => json.text().len(),
             Self::Array(_) | Self::Object(_) => 0,
@@ -131,7 +131,7 @@ impl Tree<'_> {
     }
 
     /// The size of the value.
-    pub fn size(&self) -> ValueSize {
+    pub(crate) fn size(&self) -> ValueSize {
         let add = |inner: ValueSize, part: ValueSize, separators: usize| ValueSize {
             bytes: inner.bytes + part.bytes + separators,
             depth: inner.depth.max(part.depth),
@@ -153,7 +153,7 @@ impl Tree<'_> {
     }
 
     /// Appends the encoded value.
-    pub fn write(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Text(json) => out.extend_from_slice(json.text().as_bytes()),
             Self::Array(elements) => {
@@ -182,7 +182,7 @@ impl Tree<'_> {
     }
 
     /// Whether the value equals another one.
-    pub fn equals(&self, other: Json<'_>) -> bool {
+    pub(crate) fn equals(&self, other: Json<'_>) -> bool {
         match self {
             Self::Text(json) => equal(*json, other),
             Self::Array(elements) => {
@@ -203,19 +203,19 @@ impl Tree<'_> {
 
 impl<'a> Object<'a> {
     /// Returns the value of a member.
-    pub fn get(&self, name: &str) -> Option<&Tree<'a>> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Tree<'a>> {
         let index = *self.positions.get(name)?;
         self.members.get(index)?.as_ref().map(|member| &member.value)
     }
 
     /// Returns the mutable value of a member.
-    pub fn get_mut(&mut self, name: &str) -> Option<&mut Tree<'a>> {
+    pub(crate) fn get_mut(&mut self, name: &str) -> Option<&mut Tree<'a>> {
         let index = *self.positions.get(name)?;
         self.members.get_mut(index)?.as_mut().map(|member| &mut member.value)
     }
 
     /// Sets the value of a member, or adds the member.
-    pub fn set(&mut self, name: &str, value: Tree<'a>) {
+    pub(crate) fn set(&mut self, name: &str, value: Tree<'a>) {
         match self.get_mut(name) {
             Some(old) => *old = value,
             None => self.push(Cow::Owned(name.to_owned()), Cow::Owned(quote(name)), value),
@@ -223,7 +223,7 @@ impl<'a> Object<'a> {
     }
 
     /// The same for a name that is a JSON string. A new member keeps its encoding.
-    pub fn set_encoded(&mut self, name: Json<'a>, value: Tree<'a>) {
+    pub(crate) fn set_encoded(&mut self, name: Json<'a>, value: Tree<'a>) {
         let decoded = name.as_string().unwrap_or_default();
         match self.get_mut(&decoded) {
             Some(old) => *old = value,
@@ -232,7 +232,7 @@ impl<'a> Object<'a> {
     }
 
     /// Removes a member.
-    pub fn remove(&mut self, name: &str) -> Option<Tree<'a>> {
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Tree<'a>> {
         let index = self.positions.remove(name)?;
         self.members.get_mut(index)?.take().map(|member| member.value)
     }
@@ -244,6 +244,6 @@ impl<'a> Object<'a> {
 }
 
 /// Encodes a name as a JSON string.
-pub fn quote(name: &str) -> String {
+pub(crate) fn quote(name: &str) -> String {
     serde_json::Value::from(name).to_string()
 }

@@ -10,19 +10,19 @@ use parking_lot::Mutex;
 use redis_commands::Error;
 
 /// The memory of an interpreter, together with the reply, command or encoded text that is built outside of it.
-pub const MAX_MEMORY_BYTES: usize = 64 << 20;
+pub(crate) const MAX_MEMORY_BYTES: usize = 64 << 20;
 /// The depth of nested tables in replies, JSON and `MessagePack`. Each level takes a part of the native stack.
-pub const MAX_DEPTH: usize = 128;
+pub(crate) const MAX_DEPTH: usize = 128;
 const MAX_TIME: Duration = Duration::from_secs(1);
 /// A step is a call, a return, an iteration, an attempt to match a pattern, or a converted value.
 const MAX_STEPS: u64 = 20_000_000;
 /// The clock is read when the operations since its last reading may have processed this many bytes.
 const MAX_UNTIMED_BYTES: usize = 16 << 20;
 
-pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
+pub(crate) type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Counts the work of a script. Only one thread uses it at a time.
-pub struct Budget {
+pub(crate) struct Budget {
     clock: Clock,
     deadline_us: AtomicU64,
     /// 0 after an abort. So each further step fails, and a script cannot continue after it has caught the error.
@@ -34,7 +34,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    pub fn new(clock: Clock) -> Self {
+    pub(crate) fn new(clock: Clock) -> Self {
         let deadline_us = u64::MAX.into();
         let steps_left = MAX_STEPS.into();
         Self {
@@ -48,19 +48,19 @@ impl Budget {
     }
 
     /// Begins a run.
-    pub fn reset(&self, memory_bytes: usize) {
+    pub(crate) fn reset(&self, memory_bytes: usize) {
         self.memory_bytes.store(memory_bytes, Relaxed);
         self.deadline_us.store(((self.clock)() + MAX_TIME).as_micros() as u64, Relaxed);
         self.steps_left.store(MAX_STEPS, Relaxed);
     }
 
     /// The time since the run began.
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         ((self.clock)() + MAX_TIME).saturating_sub(Duration::from_micros(self.deadline_us.load(Relaxed)))
     }
 
     /// Counts a step. One step on long strings takes as long as a million others, so each reads the clock.
-    pub fn step(&self) -> mlua::Result<()> {
+    pub(crate) fn step(&self) -> mlua::Result<()> {
         let steps_left = self.steps_left.load(Relaxed);
         if steps_left == 0 || self.is_late() {
             return Err(self.out_of_time());
@@ -71,7 +71,7 @@ impl Budget {
 
     /// Whether an instruction or a built-in function may run. Its work is at most proportional to the memory in use,
     /// so a script with little memory rarely reads the clock.
-    pub fn allows_operation(&self, memory_bytes: usize) -> bool {
+    pub(crate) fn allows_operation(&self, memory_bytes: usize) -> bool {
         let untimed_bytes = self.untimed_bytes.load(Relaxed) + memory_bytes;
         let is_timed = untimed_bytes > MAX_UNTIMED_BYTES;
         self.untimed_bytes.store(if is_timed { 0 } else { untimed_bytes }, Relaxed);
@@ -83,7 +83,7 @@ impl Budget {
     }
 
     /// Checks that something outside of the interpreter fits beside it.
-    pub fn check_size(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    pub(crate) fn check_size(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
         if lua.used_memory() + bytes > self.memory_bytes.load(Relaxed) {
             Err(self.out_of_memory())
         } else {
@@ -92,7 +92,7 @@ impl Budget {
     }
 
     /// Runs an action during which this much memory is in use outside of the interpreter.
-    pub fn with_reserved<T>(
+    pub(crate) fn with_reserved<T>(
         &self,
         lua: &Lua,
         bytes: usize,
@@ -105,11 +105,11 @@ impl Budget {
         result
     }
 
-    pub fn out_of_time(&self) -> mlua::Error {
+    pub(crate) fn out_of_time(&self) -> mlua::Error {
         self.abort(Error::over_limit("the script takes too long, and has changed nothing: split its work"))
     }
 
-    pub fn out_of_memory(&self) -> mlua::Error {
+    pub(crate) fn out_of_memory(&self) -> mlua::Error {
         if self.memory_bytes.load(Relaxed) < MAX_MEMORY_BYTES {
             return self.abort(Error::Interrupted);
         }
@@ -120,14 +120,14 @@ impl Budget {
     }
 
     /// Ends the run with this result, unless it was aborted before. Returns the error that unwinds the script.
-    pub fn abort(&self, error: Error) -> mlua::Error {
+    pub(crate) fn abort(&self, error: Error) -> mlua::Error {
         self.steps_left.store(0, Relaxed);
         self.abort.lock().get_or_insert(error);
         mlua::Error::runtime("the script was aborted")
     }
 
     /// Ends a run. Returns why it was aborted.
-    pub fn take_abort(&self) -> Option<Error> {
+    pub(crate) fn take_abort(&self) -> Option<Error> {
         self.abort.lock().take()
     }
 

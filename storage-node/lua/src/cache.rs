@@ -10,7 +10,7 @@ use crate::program::{DIGEST_BYTES, Program};
 /// The memory of an entry, without source and bytecode.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 
-pub struct Cache {
+pub(crate) struct Cache {
     /// At the limit, the user that holds the most loses the less recently used half of its scripts. Clients load
     /// them again.
     max_bytes: usize,
@@ -26,16 +26,16 @@ struct UserCache {
 }
 
 impl Cache {
-    pub fn new(max_bytes: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize) -> Self {
         Self { max_bytes, users: BTreeMap::new(), uses: 0 }
     }
 
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.users.values().map(|cache| cache.bytes).sum()
     }
 
     /// The case of the digest is ignored.
-    pub fn get(&mut self, user: &str, digest: &[u8]) -> Option<Arc<Program>> {
+    pub(crate) fn get(&mut self, user: &str, digest: &[u8]) -> Option<Arc<Program>> {
         let mut digest = <[u8; DIGEST_BYTES]>::try_from(digest).ok()?;
         digest.make_ascii_lowercase();
         let (program, last_use) = self.users.get_mut(user)?.programs.get_mut(digest.as_slice())?;
@@ -44,7 +44,7 @@ impl Cache {
         Some(Arc::clone(program))
     }
 
-    pub fn insert(&mut self, user: &str, program: Arc<Program>) {
+    pub(crate) fn insert(&mut self, user: &str, program: Arc<Program>) {
         let bytes = held_bytes(&program);
         self.uses += 1;
         let cache = self.users.entry(user.to_owned()).or_default();
@@ -59,7 +59,7 @@ impl Cache {
         }
     }
 
-    pub fn flush(&mut self, user: &str) {
+    pub(crate) fn flush(&mut self, user: &str) {
         self.users.remove(user);
     }
 }

@@ -11,7 +11,7 @@ use crate::budget::{Budget, MAX_DEPTH};
 use crate::number;
 
 /// Converts one command and its reply, or the result of a script.
-pub struct Conversion<'a> {
+pub(crate) struct Conversion<'a> {
     lua: &'a Lua,
     budget: &'a Budget,
     /// What the script has selected with `redis.setresp`.
@@ -21,13 +21,13 @@ pub struct Conversion<'a> {
 }
 
 impl<'a> Conversion<'a> {
-    pub fn new(lua: &'a Lua, budget: &'a Budget, protocol: u8) -> Self {
+    pub(crate) fn new(lua: &'a Lua, budget: &'a Budget, protocol: u8) -> Self {
         let version = if protocol == 3 { Version::Resp3 } else { Version::Resp2 };
         Self { lua, budget, version, copied_bytes: 0 }
     }
 
     /// The words of a command. None: an argument is neither a string nor a number.
-    pub fn words(&mut self, arguments: &[Value]) -> Result<Option<Vec<Bytes>>> {
+    pub(crate) fn words(&mut self, arguments: &[Value]) -> Result<Option<Vec<Bytes>>> {
         let word = |argument: &Value| {
             Ok(match argument {
                 Value::String(text) => Some(self.copy(text)?),
@@ -40,7 +40,7 @@ impl<'a> Conversion<'a> {
     }
 
     /// The reply of a command, for the script.
-    pub fn value(&self, reply: &Reply) -> Result<Value> {
+    pub(crate) fn value(&self, reply: &Reply) -> Result<Value> {
         self.budget.step()?;
         let is_resp3 = self.version == Version::Resp3;
         let string = |bytes: &[u8]| self.lua.create_string(bytes).map(Value::String);
@@ -89,7 +89,7 @@ impl<'a> Conversion<'a> {
     }
 
     /// The result of the script, for its client.
-    pub fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply> {
+    pub(crate) fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply> {
         self.count(size_of::<Reply>())?;
         Ok(match value {
             Value::String(text) => Reply::Bulk(self.copy(text)?),
@@ -178,6 +178,6 @@ impl<'a> Conversion<'a> {
 }
 
 /// An error whose first word is its code.
-pub fn error_reply(text: Vec<u8>) -> Reply {
+pub(crate) fn error_reply(text: Vec<u8>) -> Reply {
     String::from_utf8(text).map_or_else(|error| Reply::RawError(error.into_bytes().into()), Reply::Error)
 }

@@ -23,7 +23,7 @@ const MAX_ARGUMENT_BYTES: usize = 80 << 20;
 const ARGUMENT_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// Installs the hooks. No script may have a reference to a built-in function yet.
-pub fn install(lua: &Lua, budget: &Arc<Budget>) -> Result<()> {
+pub(crate) fn install(lua: &Lua, budget: &Arc<Budget>) -> Result<()> {
     lua.set_app_data(Arc::clone(budget));
     // SAFETY: The state owns a reference to the budget, and `mlua` uses neither the data of a thread nor this hook.
     // Coroutines inherit the mode.

@@ -27,7 +27,7 @@ const MAX_GROWTH_BYTES: usize = 16 << 20;
 /// The error of Luau at the memory limit.
 const OUT_OF_MEMORY: &[u8] = b"not enough memory";
 
-pub struct Interpreter {
+pub(crate) struct Interpreter {
     /// The loaded scripts, by digest.
     functions: HashMap<Bytes, Function>,
     /// The function `run` of `sandbox.luau`.
@@ -39,12 +39,12 @@ pub struct Interpreter {
 }
 
 impl Interpreter {
-    pub fn new(clock: Clock) -> redis_commands::Result<Self> {
+    pub(crate) fn new(clock: Clock) -> redis_commands::Result<Self> {
         Self::create(Arc::new(Budget::new(clock))).map_err(internal_error)
     }
 
     /// Runs a script. An error that it raises is a normal reply, because its earlier writes are kept.
-    pub fn run(
+    pub(crate) fn run(
         &mut self,
         program: &Program,
         invocation: Invocation<'_>,
@@ -64,12 +64,12 @@ impl Interpreter {
         self.budget.take_abort().map_or_else(|| result.map_err(internal_error), Err)
     }
 
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.lua.used_memory()
     }
 
     /// Frees the memory of a large run. Returns whether the interpreter may be kept.
-    pub fn shrink(&self, max_bytes: usize) -> bool {
+    pub(crate) fn shrink(&self, max_bytes: usize) -> bool {
         if self.total_time > MAX_TOTAL_TIME {
             return false;
         }

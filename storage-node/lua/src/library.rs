@@ -30,7 +30,7 @@ struct Call<'a> {
 }
 
 /// Adds the libraries to the globals.
-pub fn install(lua: &Lua, budget: &Arc<Budget>) -> Result<()> {
+pub(crate) fn install(lua: &Lua, budget: &Arc<Budget>) -> Result<()> {
     let libraries = [
         ("bit", bit::FUNCTIONS),
         ("cjson", cjson::FUNCTIONS),

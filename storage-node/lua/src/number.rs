@@ -3,7 +3,7 @@
 use mlua::Value;
 
 /// The number in a value. `mlua` presents those without a fraction as integers.
-pub fn of(value: &Value) -> Option<f64> {
+pub(crate) fn of(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),
         Value::Number(number) => Some(*number),
@@ -12,7 +12,7 @@ pub fn of(value: &Value) -> Option<f64> {
 }
 
 /// Formats a number as C's `%.14g` does, or with more digits.
-pub fn format(number: f64, digits: usize) -> String {
+pub(crate) fn format(number: f64, digits: usize) -> String {
     // This is much faster for the most common numbers.
     if number.fract() == 0.0 && (1.0..1e14).contains(&number.abs()) {
         return (number as i64).to_string();

@@ -13,7 +13,7 @@ use crate::budget::MAX_MEMORY_BYTES;
 /// The length of a SHA-1 digest in hexadecimal.
 pub const DIGEST_BYTES: usize = 40;
 /// The name of a script in error messages.
-pub const SCRIPT_NAME: &str = "user_script";
+pub(crate) const SCRIPT_NAME: &str = "user_script";
 /// The compiler cannot be interrupted, so this limits its time and memory.
 const MAX_SOURCE_BYTES: usize = 256 << 10;
 /// The hash tables of the compiler and the loader take quadratic time for names and constants with equal hashes.
@@ -35,7 +35,7 @@ const COMPILATION_BYTES_PER_TOKEN: usize = 288;
 const COMPILATION_BYTES_PER_FUNCTION: usize = 8 << 10;
 
 /// A compiled script.
-pub struct Program {
+pub(crate) struct Program {
     pub digest: Bytes,
     pub source: Bytes,
     /// Luau does not validate bytecode, so it must only come from the compiler.
@@ -45,7 +45,7 @@ pub struct Program {
 }
 
 impl Program {
-    pub fn compile(digest: Bytes, source: &[u8]) -> Result<Self> {
+    pub(crate) fn compile(digest: Bytes, source: &[u8]) -> Result<Self> {
         if source.len() > MAX_SOURCE_BYTES {
             return Err(Error::over_limit(format!(
                 "the script is larger than {} KiB",

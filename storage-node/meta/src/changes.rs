@@ -9,11 +9,11 @@ use super::records::RecordKey;
 
 /// The number of dropped tables and partitions that are listed. A watcher whose revision is older
 /// than the oldest of them gets the full map.
-pub const MAX_LISTED_DROPS: usize = 10_000;
+pub(crate) const MAX_LISTED_DROPS: usize = 10_000;
 
 /// The last change of each record, by record and by revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ChangeIndex {
+pub(crate) struct ChangeIndex {
     by_key: BTreeMap<RecordKey, Revision>,
     by_revision: BTreeSet<(Revision, RecordKey)>,
     drops: BTreeSet<(Revision, RecordKey)>,
@@ -23,27 +23,27 @@ pub struct ChangeIndex {
 
 impl ChangeIndex {
     /// Creates an index whose drops up to a revision were pruned.
-    pub fn with_pruned(pruned: Revision) -> Self {
+    pub(crate) fn with_pruned(pruned: Revision) -> Self {
         Self { pruned, ..Self::default() }
     }
 
     /// The newest revision whose drops were pruned.
-    pub fn pruned(&self) -> Revision {
+    pub(crate) fn pruned(&self) -> Revision {
         self.pruned
     }
 
     /// Gives all watchers with an earlier revision the full map.
-    pub fn reset_watchers(&mut self, revision: Revision) {
+    pub(crate) fn reset_watchers(&mut self, revision: Revision) {
         self.pruned = self.pruned.max(revision);
     }
 
     /// The revision of the last change of a record.
-    pub fn changed_at(&self, key: RecordKey) -> Option<Revision> {
+    pub(crate) fn changed_at(&self, key: RecordKey) -> Option<Revision> {
         self.by_key.get(&key).copied()
     }
 
     /// Records that a record changed or, if the key is a drop, was dropped.
-    pub fn record(&mut self, key: RecordKey, revision: Revision) {
+    pub(crate) fn record(&mut self, key: RecordKey, revision: Revision) {
         self.remove(key);
         self.by_key.insert(key, revision);
         self.by_revision.insert((revision, key));
@@ -53,7 +53,7 @@ impl ChangeIndex {
     }
 
     /// Removes a record from the index.
-    pub fn remove(&mut self, key: RecordKey) {
+    pub(crate) fn remove(&mut self, key: RecordKey) {
         if let Some(before) = self.by_key.remove(&key) {
             self.by_revision.remove(&(before, key));
             self.drops.remove(&(before, key));
@@ -61,7 +61,7 @@ impl ChangeIndex {
     }
 
     /// Removes the oldest drops, except the last `kept`, and returns them.
-    pub fn prune_drops(&mut self, kept: usize) -> Vec<RecordKey> {
+    pub(crate) fn prune_drops(&mut self, kept: usize) -> Vec<RecordKey> {
         let mut forgotten = Vec::new();
         while self.drops.len() > kept {
             let Some((revision, key)) = self.drops.first().copied() else { break };
@@ -73,7 +73,7 @@ impl ChangeIndex {
     }
 
     /// The records that changed after a revision, oldest change first.
-    pub fn since(&self, revision: Revision) -> impl Iterator<Item = RecordKey> {
+    pub(crate) fn since(&self, revision: Revision) -> impl Iterator<Item = RecordKey> {
         let from = (Revision(revision.0.saturating_add(1)), RecordKey::Head);
         self.by_revision.range((Bound::Included(from), Bound::Unbounded)).map(|(_, key)| *key)
     }

@@ -124,7 +124,7 @@ fn replicas_of(reports: &Reports, node: NodeId) -> impl Iterator<Item = &GroupRe
 }
 
 /// The median size of the disks of these nodes. So one wrong disk does not change the size of all partitions.
-pub fn median_disk_bytes(reports: &Reports, nodes: &BTreeSet<NodeId>) -> Option<u64> {
+pub(crate) fn median_disk_bytes(reports: &Reports, nodes: &BTreeSet<NodeId>) -> Option<u64> {
     let sizes = nodes.iter().filter_map(|node| Some(load_of(reports, *node)?.disk_total_bytes));
     let mut sizes: Vec<_> = sizes.filter(|bytes| *bytes > 0).collect();
     sizes.sort_unstable();

@@ -188,7 +188,7 @@ fn needs_relay(partition: &Partition, view: &GroupView<'_>, groups: &Groups<'_>,
 
 /// Counts the groups, including the meta group, that would lose their quorum with one more node.
 /// Groups with one replica never tolerate a failure, and are not counted.
-pub fn count_not_fault_tolerant(
+pub(crate) fn count_not_fault_tolerant(
     state: &MetaState,
     groups: &Groups<'_>,
     alive: &BTreeSet<NodeId>,

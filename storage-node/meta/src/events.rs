@@ -53,7 +53,7 @@ pub struct EventLog {
 
 impl EventLog {
     /// All events, oldest first.
-    pub fn all(&self) -> impl DoubleEndedIterator<Item = &ClusterEvent> {
+    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = &ClusterEvent> {
         self.events.values().map(|event| &**event)
     }
 

@@ -9,7 +9,7 @@ use super::rejection::Rejection;
 
 /// Drops and adds indexes, and increases the version if anything changed. An index that exists with
 /// the same definition is kept.
-pub fn with_indexes(
+pub(crate) fn with_indexes(
     settings: TableSettings,
     drop: &[String],
     add: &[IndexSettings],
@@ -51,7 +51,7 @@ pub fn with_indexes(
 }
 
 /// Whether the indexes of a table are the same as in a repeated create request.
-pub fn has_same_indexes(entry: &TableEntry, create: &CreateTable) -> bool {
+pub(crate) fn has_same_indexes(entry: &TableEntry, create: &CreateTable) -> bool {
     let known = entry.settings.as_ref().map_or_default(|settings| settings.indexes.as_slice());
     let alike = |wanted: &IndexSettings| known.iter().any(|known| is_same_index(known, wanted));
     known.len() == create.indexes.len() && create.indexes.iter().all(alike)

@@ -23,7 +23,7 @@ impl MetaState {
     }
 
     /// The last job, if it was a backup that has failed.
-    pub fn failed_backup(&self) -> Option<&BackupJob> {
+    pub(crate) fn failed_backup(&self) -> Option<&BackupJob> {
         self.job.as_ref().filter(|job| {
             job.kind() == backup_job::Kind::Backup && job.ended_ms != 0 && !job.failure.is_empty()
         })

@@ -77,7 +77,7 @@ impl MetaChange {
 }
 
 /// The number of voters for a number of serving nodes.
-pub fn desired_voters(serving: usize) -> usize {
+pub(crate) fn desired_voters(serving: usize) -> usize {
     match serving {
         0..3 => 1,
         3..9 => 3,

@@ -25,7 +25,7 @@ use super::state::{CommandOutcome, MetaState, MoveId, MoveRecord};
 /// The maximum number of active moves, including queued ones.
 pub const MAX_ACTIVE_MOVES: usize = 10_000;
 /// The number of ended moves whose records are kept.
-pub const MAX_ENDED_MOVES: usize = 100;
+pub(crate) const MAX_ENDED_MOVES: usize = 100;
 
 impl MetaState {
     pub(super) fn start_moves(&mut self, start: &StartMoves) -> Result<CommandOutcome, Rejection> {

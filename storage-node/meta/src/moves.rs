@@ -53,11 +53,11 @@ use super::voter_change::{GroupView, LeaderStep, VoterChange};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MovePolicy {
     /// The maximum number of replica moves in which a node takes part at the same time.
-    pub per_node: usize,
+    pub(crate) per_node: usize,
     /// A replica that lags by more entries has not caught up.
-    pub max_lag: u64,
+    pub(crate) max_lag: u64,
     /// The maximum number of requests to a leader before a leader transfer fails.
-    pub max_transfer_attempts: u32,
+    pub(crate) max_transfer_attempts: u32,
 }
 
 impl Default for MovePolicy {

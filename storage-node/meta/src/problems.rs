@@ -155,7 +155,7 @@ impl Subject {
 
 impl PartitionHealth {
     /// The health of a partition according to its leader.
-    pub fn new(
+    pub(crate) fn new(
         map: &PartitionMap,
         partition: &Partition,
         groups: &Groups<'_>,
@@ -177,7 +177,7 @@ impl PartitionHealth {
     }
 
     /// Whether the partition has all its replicas.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.healthy >= self.wanted
     }
 }

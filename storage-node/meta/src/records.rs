@@ -40,7 +40,7 @@ use super::users;
 const FORMAT: u8 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum RecordKey {
+pub(crate) enum RecordKey {
     /// The cluster as a whole. This variant must be the first, because range queries start with it.
     Head,
     Node(NodeId),
@@ -94,7 +94,7 @@ pub enum LoadError {
 
 impl RecordKey {
     /// Whether nodes that watch the map get this record.
-    pub fn is_watched(self) -> bool {
+    pub(crate) fn is_watched(self) -> bool {
         self.is_drop()
             || matches!(
                 self,
@@ -103,12 +103,12 @@ impl RecordKey {
     }
 
     /// Whether the record marks a dropped table or partition.
-    pub fn is_drop(self) -> bool {
+    pub(crate) fn is_drop(self) -> bool {
         matches!(self, Self::DroppedTable(_) | Self::DroppedPartition(_))
     }
 
     /// The key of the record that marks this one as dropped.
-    pub fn dropped(self) -> Option<Self> {
+    pub(crate) fn dropped(self) -> Option<Self> {
         match self {
             Self::Table(table) => Some(Self::DroppedTable(table)),
             Self::Partition(partition) => Some(Self::DroppedPartition(partition)),
@@ -117,7 +117,7 @@ impl RecordKey {
     }
 
     /// Encodes the key.
-    pub fn to_bytes(self) -> Vec<u8> {
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(17);
         match self {
             Self::Head => out.put_u8(1),
@@ -160,7 +160,7 @@ impl RecordKey {
     }
 
     /// Decodes a key.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, LoadError> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, LoadError> {
         let damaged = |why: &str| LoadError::Damaged { key: bytes.to_vec(), why: why.to_owned() };
         let mut rest = bytes;
         let cut = |_| damaged("the key is truncated");

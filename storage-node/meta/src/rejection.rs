@@ -8,7 +8,7 @@ use proto::v1::{AlreadyExists, Failure, Limit, OverLimit, Reason, UnknownTable, 
 
 /// The reason for a rejection, with a hint what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Rejection {
+pub(crate) enum Rejection {
     /// The command is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -141,7 +141,7 @@ pub enum Rejection {
 
 impl Rejection {
     /// The kind, for programs.
-    pub fn kind(&self) -> RejectionKind {
+    pub(crate) fn kind(&self) -> RejectionKind {
         match self {
             Self::Invalid(_) => RejectionKind::Invalid,
             Self::NotInitialised => RejectionKind::NotInitialised,
@@ -227,7 +227,7 @@ impl Rejection {
         }
     }
 
-    pub fn to_failure(&self) -> Failure {
+    pub(crate) fn to_failure(&self) -> Failure {
         let failure = Failure::new(self.reason(), self.to_string());
         match self.detail() {
             Some(detail) => failure.with_detail(detail),
@@ -236,7 +236,7 @@ impl Rejection {
     }
 
     /// The rejection as part of a result message.
-    pub fn to_message(&self) -> MetaRejection {
+    pub(crate) fn to_message(&self) -> MetaRejection {
         MetaRejection { kind: self.kind().into(), failure: Some(self.to_failure()) }
     }
 }

@@ -149,12 +149,13 @@ impl Reports {
     }
 
     /// What a node has last reported about damaged data.
-    pub fn damage(&self, node: NodeId) -> Option<&DamageReport> {
+    pub(crate) fn damage(&self, node: NodeId) -> Option<&DamageReport> {
         self.damage.get(&node).map(|damage| &**damage)
     }
 
-    /// Removes a node that was removed from the cluster.
-    pub fn remove(&mut self, node: NodeId) {
+    /// Forgets all reports of a node.
+    #[cfg(test)]
+    pub(crate) fn remove(&mut self, node: NodeId) {
         self.nodes.remove(&node);
         self.expected.remove(&node);
         self.loads.remove(&node);
@@ -163,20 +164,20 @@ impl Reports {
     }
 
     /// For how long a node has been restarting frequently; none: it is not.
-    pub fn restarting_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
+    pub(crate) fn restarting_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
         let restarts = self.restarts.get(&node).filter(|restarts| restarts.len() == FREQUENT_RESTARTS)?;
         let since_ms = now_ms.saturating_sub(*restarts.front()?);
         (since_ms <= RESTART_WINDOW_MS).then_some(since_ms)
     }
 
     /// The recent operations of clients, as reported by these nodes.
-    pub fn operations(&self, alive: &BTreeSet<NodeId>) -> impl Iterator<Item = &OperationsReport> {
+    pub(crate) fn operations(&self, alive: &BTreeSet<NodeId>) -> impl Iterator<Item = &OperationsReport> {
         let nodes = self.nodes.iter().filter(move |(node, _)| alive.contains(node));
         nodes.flat_map(|(_, node)| &node.report.operations)
     }
 
     /// The partitions with replicas on these nodes that have not applied any entry yet.
-    pub fn starting_partitions(&self, alive: &BTreeSet<NodeId>) -> BTreeSet<PartitionId> {
+    pub(crate) fn starting_partitions(&self, alive: &BTreeSet<NodeId>) -> BTreeSet<PartitionId> {
         let mut applied: BTreeMap<PartitionId, u64> = BTreeMap::new();
         for (_, node) in self.nodes.iter().filter(|(node, _)| alive.contains(node)) {
             for group in &node.report.groups {
@@ -188,7 +189,7 @@ impl Reports {
     }
 
     /// The measured load of these nodes.
-    pub fn loads(&self, alive: &BTreeSet<NodeId>) -> Loads {
+    pub(crate) fn loads(&self, alive: &BTreeSet<NodeId>) -> Loads {
         let mut loads = Loads::default();
         let measured = self.loads.iter().filter(|(node, _)| alive.contains(node));
         measured.for_each(|(node, samples)| samples.add_to(&mut loads, *node));
@@ -201,27 +202,27 @@ impl Reports {
     }
 
     /// The progress of a partition's restore on a node; none: the node does not restore it.
-    pub fn restore_on(&self, node: NodeId, partition: PartitionId) -> Option<&RestoreProgress> {
+    pub(crate) fn restore_on(&self, node: NodeId, partition: PartitionId) -> Option<&RestoreProgress> {
         let restores = &self.nodes.get(&node)?.report.restores;
         restores.iter().find(|restore| restore.partition == partition.0)?.progress.as_ref()
     }
 
     /// How long a node has been silent while it could have reported. Repairs depend on this time.
-    pub fn silence_ms(&self, node: NodeId, now_ms: u64) -> u64 {
+    pub(crate) fn silence_ms(&self, node: NodeId, now_ms: u64) -> u64 {
         let received_ms = self.nodes.get(&node).map(|last| last.received_at_ms);
         let since_ms = received_ms.or_else(|| Some(self.expected.get(&node)?.since_ms)).unwrap_or_default();
         now_ms.saturating_sub(since_ms.max(self.started_at_ms))
     }
 
     /// How long ago the outage of a node began. This can be before the collection started.
-    pub fn outage_ms(&self, node: NodeId, now_ms: u64) -> u64 {
+    pub(crate) fn outage_ms(&self, node: NodeId, now_ms: u64) -> u64 {
         let by_report = self.nodes.get(&node).map(|last| now_ms.saturating_sub(last.received_at_ms));
         let known = self.expected.get(&node).map(|expected| expected.outage_ms);
         by_report.or(known).unwrap_or_default().max(self.silence_ms(node, now_ms))
     }
 
     /// The nodes with a report within this time.
-    pub fn alive(&self, now_ms: u64, within_ms: u64) -> BTreeSet<NodeId> {
+    pub(crate) fn alive(&self, now_ms: u64, within_ms: u64) -> BTreeSet<NodeId> {
         let fresh = |report: &NodeReport| now_ms.saturating_sub(report.received_at_ms) <= within_ms;
         self.nodes.iter().filter(|(_, report)| fresh(report)).map(|(node, _)| *node).collect()
     }
@@ -337,7 +338,7 @@ impl<'a> Groups<'a> {
     }
 
     /// The number of partitions whose leader is on a node, without the meta group.
-    pub fn leader_count(&self, node: NodeId) -> usize {
+    pub(crate) fn leader_count(&self, node: NodeId) -> usize {
         let leads = |(partition, (leader, _)): &(&PartitionId, &(NodeId, &GroupReport))| {
             **partition != PartitionId::META && *leader == node
         };

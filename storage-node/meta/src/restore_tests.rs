@@ -36,7 +36,7 @@ impl MetaState {
     }
 
     /// The last restore test that has ended, if it has failed.
-    pub fn failed_test(&self) -> Option<&BackupJob> {
+    pub(crate) fn failed_test(&self) -> Option<&BackupJob> {
         self.restore_tests.iter().find(|test| test.ended_ms != 0).filter(|test| !test.failure.is_empty())
     }
 
@@ -64,7 +64,7 @@ impl MetaState {
     }
 
     /// The map without hidden tables.
-    pub fn map_without_tests(&self) -> Cow<'_, PartitionMap> {
+    pub(crate) fn map_without_tests(&self) -> Cow<'_, PartitionMap> {
         if !self.tables.keys().any(|table| self.is_test_table(*table)) {
             return Cow::Borrowed(&self.map);
         }

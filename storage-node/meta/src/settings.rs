@@ -23,7 +23,7 @@ const MAX_AUTHOR_BYTES: usize = 256;
 
 /// The cluster settings and their history.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Settings {
+pub(crate) struct Settings {
     current: ClusterSettings,
     /// The last changes, oldest first.
     history: VecDeque<SettingChange>,

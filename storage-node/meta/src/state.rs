@@ -27,7 +27,8 @@ use super::settings::Settings;
 
 mod details;
 
-pub use details::{BootstrapData, MoveId, MoveRecord, NodeDetails, PendingMerge, PendingSplit, TableDetails};
+pub(crate) use details::{BootstrapData, NodeDetails, PendingMerge, TableDetails};
+pub use details::{MoveId, MoveRecord, PendingSplit};
 
 /// The maximum number of replica ids that one command can allocate.
 const MAX_IDS_PER_COMMAND: u32 = 10_000;
@@ -233,13 +234,8 @@ impl MetaState {
         &self.map
     }
 
-    /// Node data that placement does not need.
-    pub fn node_details(&self, node: NodeId) -> Option<&NodeDetails> {
-        self.nodes.get(&node)
-    }
-
     /// The bootstrap data of a partition.
-    pub fn bootstrap(&self, partition: PartitionId) -> Option<&BootstrapData> {
+    pub(crate) fn bootstrap(&self, partition: PartitionId) -> Option<&BootstrapData> {
         self.bootstraps.get(&partition)
     }
 
@@ -264,7 +260,7 @@ impl MetaState {
     }
 
     /// The partitions that are being split, merged or recovered.
-    pub fn reshaping(&self) -> BTreeSet<PartitionId> {
+    pub(crate) fn reshaping(&self) -> BTreeSet<PartitionId> {
         let split = self.active_splits().map(|(partition, _)| partition.id);
         let recovered = self.active_recoveries().map(|(partition, _)| partition.id);
         let merged = self.active_merges().flat_map(|(source, join)| [source.id, join.into]);

@@ -30,7 +30,7 @@ pub struct Responder {
 
 /// The numbers of unhealthy partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct PartitionCounts {
+pub(crate) struct PartitionCounts {
     /// Partitions without a known leader.
     pub without_leader: u64,
     /// Partitions with fewer healthy voters than the table requires.
@@ -255,7 +255,7 @@ fn move_status(state: &MetaState, record: &MoveRecord) -> MoveStatus {
 }
 
 /// Counts the unhealthy partitions, without those of tables that are being restored.
-pub fn count_partitions(
+pub(crate) fn count_partitions(
     state: &MetaState,
     groups: &Groups<'_>,
     alive: &BTreeSet<NodeId>,

@@ -20,7 +20,7 @@ const HISTORY_SIZE_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=64 << 30;
 
 /// The default TTL and the settings of a table with these options. The version of the settings increases if
 /// they change.
-pub fn with_options(
+pub(crate) fn with_options(
     table: &TableEntry,
     options: Option<&TableOptions>,
 ) -> Result<(u64, TableSettings), Rejection> {

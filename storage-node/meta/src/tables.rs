@@ -23,9 +23,9 @@ use super::table_options::with_options;
 use super::transactions;
 
 /// The maximum number of tables in a cluster.
-pub const MAX_TABLES: usize = 4_096;
+pub(crate) const MAX_TABLES: usize = 4_096;
 /// The maximum number of partitions in a cluster.
-pub const MAX_PARTITIONS: usize = 65_536;
+pub(crate) const MAX_PARTITIONS: usize = 65_536;
 /// The supported numbers of replicas.
 const REPLICA_COUNTS: [u32; 4] = [1, 3, 5, 7];
 /// The maximum length of an owner.

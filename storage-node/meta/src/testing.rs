@@ -17,17 +17,17 @@ use proto::v1::{Addresses, AlterTableRequest, Move as MoveMessage, NodeEntry};
 use super::state::{MetaState, MoveId};
 
 /// The id of a numbered node.
-pub fn node(number: u8) -> NodeId {
+pub(crate) fn node(number: u8) -> NodeId {
     NodeId::from_bytes(&[number; 16]).unwrap()
 }
 
 /// A set of replica ids.
-pub fn replicas(ids: &[u64]) -> BTreeSet<ReplicaId> {
+pub(crate) fn replicas(ids: &[u64]) -> BTreeSet<ReplicaId> {
     ids.iter().map(|id| ReplicaId(*id)).collect()
 }
 
 /// A partition whose replica n is on node n.
-pub fn partition(id: u64, voters: &[u64]) -> Partition {
+pub(crate) fn partition(id: u64, voters: &[u64]) -> Partition {
     let replica = |id: &u64| Replica { id: ReplicaId(*id), node: node(*id as u8), role: Role::Voter };
     Partition {
         id: PartitionId(id),
@@ -43,7 +43,7 @@ fn caught_up(replica: u64) -> FollowerReport {
 }
 
 /// The leader's report of a group in which all replicas have caught up to entry 100.
-pub fn group(partition: u64, leader: u64, voters: &[u64], learners: &[u64]) -> GroupReport {
+pub(crate) fn group(partition: u64, leader: u64, voters: &[u64], learners: &[u64]) -> GroupReport {
     let others = voters.iter().chain(learners).filter(|replica| **replica != leader);
     GroupReport {
         partition,
@@ -60,7 +60,7 @@ pub fn group(partition: u64, leader: u64, voters: &[u64], learners: &[u64]) -> G
 }
 
 /// The entry of a numbered node.
-pub fn entry(number: u8, zone: &str) -> NodeEntry {
+pub(crate) fn entry(number: u8, zone: &str) -> NodeEntry {
     NodeEntry {
         node: Bytes::copy_from_slice(&node(number).to_bytes()),
         name: format!("node-{number}"),
@@ -77,12 +77,12 @@ pub fn entry(number: u8, zone: &str) -> NodeEntry {
 }
 
 /// Applies a command.
-pub fn apply(state: &mut MetaState, command: Command) -> MetaResult {
+pub(crate) fn apply(state: &mut MetaState, command: Command) -> MetaResult {
     state.apply(MetaCommand { command: Some(command) }).unwrap().result
 }
 
 /// Applies a command that must be accepted.
-pub fn must(state: &mut MetaState, command: Command) -> Outcome {
+pub(crate) fn must(state: &mut MetaState, command: Command) -> Outcome {
     match apply(state, command).outcome.unwrap() {
         Outcome::Rejected(rejection) => panic!("{}", rejection.failure.unwrap().message),
         outcome => outcome,
@@ -90,7 +90,7 @@ pub fn must(state: &mut MetaState, command: Command) -> Outcome {
 }
 
 /// Applies a command that must be rejected, and returns the kind of the rejection.
-pub fn rejected(state: &mut MetaState, command: Command) -> RejectionKind {
+pub(crate) fn rejected(state: &mut MetaState, command: Command) -> RejectionKind {
     let before = state.clone();
     let applied = state.apply(MetaCommand { command: Some(command) }).unwrap();
     assert!(applied.changes.is_empty());
@@ -102,7 +102,7 @@ pub fn rejected(state: &mut MetaState, command: Command) -> RejectionKind {
 }
 
 /// The command that creates the cluster on node 1.
-pub fn init() -> Command {
+pub(crate) fn init() -> Command {
     Command::InitCluster(InitCluster {
         cluster: Bytes::from_static(&[0xcc; 16]),
         first_node: Some(entry(1, "zone-1")),
@@ -112,7 +112,7 @@ pub fn init() -> Command {
 }
 
 /// A cluster of several nodes, each in its own zone.
-pub fn cluster(nodes: u8) -> MetaState {
+pub(crate) fn cluster(nodes: u8) -> MetaState {
     let mut state = MetaState::default();
     must(&mut state, init());
     for number in 2..=nodes {
@@ -123,7 +123,7 @@ pub fn cluster(nodes: u8) -> MetaState {
 }
 
 /// The command that creates a table. `partitions` has the nodes of each partition.
-pub fn table(name: &str, partitions: &[&[u8]]) -> Command {
+pub(crate) fn table(name: &str, partitions: &[&[u8]]) -> Command {
     let list = |nodes: &&[u8]| NodeList {
         nodes: nodes.iter().map(|number| Bytes::copy_from_slice(&node(*number).to_bytes())).collect(),
     };
@@ -142,7 +142,7 @@ pub fn table(name: &str, partitions: &[&[u8]]) -> Command {
 }
 
 /// The command that gives the table `orders` exactly this number of partitions.
-pub fn set_partitions(partitions: u32) -> Command {
+pub(crate) fn set_partitions(partitions: u32) -> Command {
     let name = "orders".to_owned();
     let max_partitions = Some(partitions);
     let partitions = Some(partitions);
@@ -155,7 +155,7 @@ pub fn set_partitions(partitions: u32) -> Command {
 }
 
 /// The command that changes the state of a node.
-pub fn node_state(number: u8, state: proto::v1::NodeState) -> Command {
+pub(crate) fn node_state(number: u8, state: proto::v1::NodeState) -> Command {
     Command::SetNodeState(SetNodeState {
         node: Bytes::copy_from_slice(&node(number).to_bytes()),
         state: state.into(),
@@ -164,7 +164,7 @@ pub fn node_state(number: u8, state: proto::v1::NodeState) -> Command {
 }
 
 /// Starts a move that must be accepted.
-pub fn start_move(state: &mut MetaState, order: placement::Move) -> MoveId {
+pub(crate) fn start_move(state: &mut MetaState, order: placement::Move) -> MoveId {
     let start = StartMoves { moves: vec![MoveMessage::from(&order)], expected_revision: 0 };
     match must(state, Command::StartMoves(start)) {
         Outcome::Started(started) => MoveId(started.moves[0]),
@@ -173,7 +173,7 @@ pub fn start_move(state: &mut MetaState, order: placement::Move) -> MoveId {
 }
 
 /// The first and last buckets of the partitions of the first table.
-pub fn bucket_ranges(state: &MetaState) -> Vec<(u16, u16)> {
+pub(crate) fn bucket_ranges(state: &MetaState) -> Vec<(u16, u16)> {
     let table = state.map().tables.keys().next().copied().unwrap();
     let partitions = state.map().partitions_of(table);
     partitions.iter().map(|partition| (partition.buckets.first.0, partition.buckets.last.0)).collect()
@@ -181,7 +181,7 @@ pub fn bucket_ranges(state: &MetaState) -> Vec<(u16, u16)> {
 
 /// Checks that each bucket has one owner, that all replica ids are unique, and that the state can
 /// be stored and loaded.
-pub fn assert_consistent(state: &MetaState) {
+pub(crate) fn assert_consistent(state: &MetaState) {
     let mut next = 0;
     for (first, last) in bucket_ranges(state) {
         assert_eq!(first, next, "{:?}", bucket_ranges(state));

@@ -28,7 +28,7 @@ const MAX_LAG_BYTES: u64 = 64 << 20;
 /// voters of both halves), and `joint` must be set while a newer configuration is in progress.
 /// Otherwise the map could record a change that a new leader reverts.
 #[derive(Debug, Clone)]
-pub struct GroupView<'a> {
+pub(crate) struct GroupView<'a> {
     report: &'a GroupReport,
     /// The node of each replica, from the map.
     locations: BTreeMap<ReplicaId, NodeId>,
@@ -53,7 +53,7 @@ pub enum LeaderStep {
 
 /// The next step of a membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum VoterChange {
+pub(crate) enum VoterChange {
     /// The group has the desired voters, and no change is in progress.
     Done,
     /// The leader must do this.
@@ -88,7 +88,7 @@ impl LeaderStep {
 impl<'a> GroupView<'a> {
     /// Creates a view of a partition's group. A follower that lags by more than `max_lag` entries
     /// has not caught up.
-    pub fn new(
+    pub(crate) fn new(
         partition: &Partition,
         report: &'a GroupReport,
         alive: &'a BTreeSet<NodeId>,
@@ -98,26 +98,26 @@ impl<'a> GroupView<'a> {
         Self { report, locations, alive, max_lag }
     }
 
-    pub fn leader(&self) -> ReplicaId {
+    pub(crate) fn leader(&self) -> ReplicaId {
         ReplicaId(self.report.replica)
     }
 
     /// The voters, in both halves of a joint configuration.
-    pub fn voters(&self) -> BTreeSet<ReplicaId> {
+    pub(crate) fn voters(&self) -> BTreeSet<ReplicaId> {
         self.report.voters.iter().map(|replica| ReplicaId(*replica)).collect()
     }
 
-    pub fn learners(&self) -> BTreeSet<ReplicaId> {
+    pub(crate) fn learners(&self) -> BTreeSet<ReplicaId> {
         self.report.learners.iter().map(|replica| ReplicaId(*replica)).collect()
     }
 
     /// Whether a membership change is in progress.
-    pub fn is_joint(&self) -> bool {
+    pub(crate) fn is_joint(&self) -> bool {
         self.report.joint
     }
 
     /// Whether a replica is reachable and has caught up. The leader always counts as healthy.
-    pub fn is_healthy(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_healthy(&self, replica: ReplicaId) -> bool {
         if replica == self.leader() {
             return true;
         }
@@ -128,14 +128,14 @@ impl<'a> GroupView<'a> {
     }
 
     /// The lag of a follower in entries; none: the leader has no response from it yet.
-    pub fn lag(&self, replica: ReplicaId) -> Option<u64> {
+    pub(crate) fn lag(&self, replica: ReplicaId) -> Option<u64> {
         let follower = self.follower(replica)?;
         let has_responded = follower.matched_index > 0 || self.report.last_index == 0;
         has_responded.then(|| self.report.last_index.saturating_sub(follower.matched_index))
     }
 
     /// The progress of the Raft snapshot that a replica receives; none: it receives none.
-    pub fn snapshot_progress(&self, replica: ReplicaId) -> Option<SnapshotProgress> {
+    pub(crate) fn snapshot_progress(&self, replica: ReplicaId) -> Option<SnapshotProgress> {
         self.follower(replica)?.snapshot_transfer
     }
 
@@ -144,13 +144,13 @@ impl<'a> GroupView<'a> {
     }
 
     /// Whether a majority of these replicas is healthy.
-    pub fn has_quorum(&self, voters: &BTreeSet<ReplicaId>) -> bool {
+    pub(crate) fn has_quorum(&self, voters: &BTreeSet<ReplicaId>) -> bool {
         let healthy = voters.iter().filter(|voter| self.is_healthy(**voter)).count();
         healthy > voters.len() / 2
     }
 
     /// The next step towards these voters.
-    pub fn next_change_to(&self, target: &BTreeSet<ReplicaId>) -> VoterChange {
+    pub(crate) fn next_change_to(&self, target: &BTreeSet<ReplicaId>) -> VoterChange {
         let voters = self.voters();
         if target.is_empty() {
             return VoterChange::Wait("a group needs at least one voter".to_owned());

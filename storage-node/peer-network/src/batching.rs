@@ -42,7 +42,7 @@ pub(super) struct Batching {
 }
 
 impl Batching {
-    pub fn new(lease: Arc<LeaderLease>) -> Self {
+    pub(crate) fn new(lease: Arc<LeaderLease>) -> Self {
         let now = clock::now();
         Self {
             lease,
@@ -55,24 +55,24 @@ impl Batching {
         }
     }
 
-    pub fn record_entries(&mut self, sent: Instant) {
+    pub(crate) fn record_entries(&mut self, sent: Instant) {
         self.last_entries_at = sent;
         self.next_check = Some((sent + self.delay(APPENDS_PER_CHECK), self.lease.applied()));
     }
 
     /// Records the response to entries up to this one.
-    pub fn record_response(&mut self, last: LogId, took: Duration) {
+    pub(crate) fn record_response(&mut self, last: LogId, took: Duration) {
         self.is_behind_majority = self.lease.applied() >= Some(last);
         self.append_time = (self.append_time * 3 + took.min(MAX_DELAY)) / 4;
     }
 
     /// How long an append without entries waits for one with entries.
-    pub fn notice_delay(&self) -> Duration {
+    pub(crate) fn notice_delay(&self) -> Duration {
         self.delay(APPENDS_PER_NOTICE)
     }
 
     /// Whether new entries wait.
-    pub fn waits(&mut self, context: &mut Context<'_>) -> bool {
+    pub(crate) fn waits(&mut self, context: &mut Context<'_>) -> bool {
         while let Some((due, before)) = self.next_check.filter(|_| self.is_behind_majority && self.is_drained)
         {
             if self.timer.deadline() != due {

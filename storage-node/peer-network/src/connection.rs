@@ -28,7 +28,7 @@ use super::transport::{FramedTransport, TransportError};
 
 /// The kind of messages that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ConnectionKind {
+pub(crate) enum ConnectionKind {
     /// Appends of log entries.
     Log,
     /// Votes, heartbeats and leadership transfers. They are small and never wait behind large
@@ -62,7 +62,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 
 /// The sender and the receiver of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Route {
+pub(crate) struct Route {
     pub group: u64,
     /// The sending replica.
     pub from: u64,
@@ -72,19 +72,19 @@ pub struct Route {
 
 impl Route {
     /// A message on this route.
-    pub fn message(self, id: u64, body: Body) -> Message {
+    pub(crate) fn message(self, id: u64, body: Body) -> Message {
         Message { group: self.group, from_replica: self.from, to_replica: self.to, id, body: Some(body) }
     }
 
     /// A response to a message on this route.
-    pub fn response(self, id: u64, body: Body) -> Message {
+    pub(crate) fn response(self, id: u64, body: Body) -> Message {
         Self { group: self.group, from: self.to, to: self.from }.message(id, body)
     }
 }
 
 /// What is needed to connect to a peer.
 #[derive(Clone)]
-pub struct Dialer {
+pub(crate) struct Dialer {
     /// The identity of this node.
     pub identity: Identity,
     /// The peer.
@@ -102,7 +102,7 @@ pub struct Dialer {
 }
 
 /// A connection to a peer.
-pub struct PeerConnection {
+pub(crate) struct PeerConnection {
     kind: ConnectionKind,
     dialer: Dialer,
     ids: AtomicU64,
@@ -139,24 +139,24 @@ struct StreamEnd {
 
 impl PeerConnection {
     /// Creates a connection, which is opened when it is first used.
-    pub fn new(kind: ConnectionKind, dialer: Dialer) -> Arc<Self> {
+    pub(crate) fn new(kind: ConnectionKind, dialer: Dialer) -> Arc<Self> {
         Arc::new(Self { kind, dialer, ids: AtomicU64::new(1), state: Mutex::default() })
     }
 
     /// An id that this connection has not used before. Never 0.
-    pub fn next_id(&self) -> u64 {
+    pub(crate) fn next_id(&self) -> u64 {
         self.ids.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Sends a request to the peer and waits for the response, without a timeout.
-    pub async fn call(self: &Arc<Self>, route: Route, body: Body) -> Result<Body, CallError> {
+    pub(crate) async fn call(self: &Arc<Self>, route: Route, body: Body) -> Result<Body, CallError> {
         let id = self.next_id();
         self.stream()?.call(route.message(id, body))?.await
     }
 
     /// The current stream. Opens a new one if there is none, unless the connection is in its
     /// backoff. Messages wait until the peer has accepted the stream.
-    pub fn stream(self: &Arc<Self>) -> Result<Arc<PeerStream>, CallError> {
+    pub(crate) fn stream(self: &Arc<Self>) -> Result<Arc<PeerStream>, CallError> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(CallError::NotSent("the connections to other nodes are closed".to_owned()));
@@ -184,12 +184,12 @@ impl PeerConnection {
     }
 
     /// Ends the backoff after a failure, because the peer responds again.
-    pub fn end_backoff(&self) {
+    pub(crate) fn end_backoff(&self) {
         self.state.lock().refuse_until = None;
     }
 
     /// Closes the connection permanently.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let live = {
             let mut state = self.state.lock();
             state.closed = true;
@@ -202,7 +202,7 @@ impl PeerConnection {
 
     /// Breaks the connection, like a network failure. It is reopened when it is next used after its
     /// backoff.
-    pub fn disconnect(&self) {
+    pub(crate) fn disconnect(&self) {
         let live = self.state.lock().live.take();
         if let Some(live) = live {
             live.end("closed by a test");
@@ -231,7 +231,7 @@ impl Drop for PeerConnection {
 }
 
 /// A jittered delay before the next attempt: between half and all of a time that doubles.
-pub fn backoff(failures: u32) -> Duration {
+pub(crate) fn backoff(failures: u32) -> Duration {
     let (shortest, longest) = BACKOFF;
     let full = shortest.saturating_mul(1 << failures.saturating_sub(1).min(8)).min(longest);
     let full = full.as_micros() as u64;

@@ -23,15 +23,15 @@ pub struct Counts {
     /// Messages sent. Divided by the number of frames, this shows how well frames are filled.
     pub messages_sent: u64,
     /// The size of the messages sent.
-    pub bytes_sent: u64,
-    pub frames_received: u64,
-    pub messages_received: u64,
+    pub(crate) bytes_sent: u64,
+    pub(crate) frames_received: u64,
+    pub(crate) messages_received: u64,
     /// Streams that other nodes have accepted from this one.
-    pub streams_opened: u64,
+    pub(crate) streams_opened: u64,
     /// Streams of this node that have ended, for any reason.
-    pub streams_ended: u64,
+    pub(crate) streams_ended: u64,
     /// The size of the snapshot files sent.
-    pub snapshot_bytes_sent: u64,
+    pub(crate) snapshot_bytes_sent: u64,
     /// The size of the snapshot files received.
     pub snapshot_bytes_received: u64,
 }

@@ -13,11 +13,11 @@ use super::connection::Route;
 use super::snapshot_files::ReceivedFiles;
 
 /// A sender tries to continue for this long, and the receiver keeps the files for as long.
-pub const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// At most one for each replica of this node, by its group and its id.
 #[derive(Debug, Default)]
-pub struct InterruptedSnapshots(Mutex<HashMap<(u64, u64), PartialSnapshot>>);
+pub(crate) struct InterruptedSnapshots(Mutex<HashMap<(u64, u64), PartialSnapshot>>);
 
 #[derive(Debug)]
 struct PartialSnapshot {
@@ -26,7 +26,7 @@ struct PartialSnapshot {
 }
 
 impl InterruptedSnapshots {
-    pub fn keep(self: &Arc<Self>, route: Route, transfer: u64, files: ReceivedFiles) {
+    pub(crate) fn keep(self: &Arc<Self>, route: Route, transfer: u64, files: ReceivedFiles) {
         let count = files.files().len();
         if count == 0 {
             return;
@@ -41,19 +41,19 @@ impl InterruptedSnapshots {
     }
 
     /// The number and the size of the files of a transfer. Those of any other one to the replica are deleted.
-    pub fn progress(&self, route: Route, transfer: u64) -> (u32, u64) {
+    pub(crate) fn progress(&self, route: Route, transfer: u64) -> (u32, u64) {
         self.delete_if(route, |kept| kept.transfer != transfer);
         let all = self.0.lock();
         let kept = all.get(&(route.group, route.to));
         kept.map_or((0, 0), |kept| (kept.files.files().len() as u32, kept.files.bytes()))
     }
 
-    pub fn take(&self, route: Route, transfer: u64) -> Option<ReceivedFiles> {
+    pub(crate) fn take(&self, route: Route, transfer: u64) -> Option<ReceivedFiles> {
         self.delete_if(route, |kept| kept.transfer != transfer);
         self.0.lock().remove(&(route.group, route.to)).map(|kept| kept.files)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 

@@ -18,9 +18,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 type Append = AppendEntriesRequest<TypeConfig>;
 
 /// An append that waits for its part of the window.
-pub type WaitingAppend = BoxFuture<'static, io::Result<(Append, OwnedSemaphorePermit)>>;
+pub(crate) type WaitingAppend = BoxFuture<'static, io::Result<(Append, OwnedSemaphorePermit)>>;
 
-pub struct LargeAppends {
+pub(crate) struct LargeAppends {
     window: Arc<Semaphore>,
 }
 
@@ -33,7 +33,7 @@ impl Default for LargeAppends {
 impl LargeAppends {
     /// Waits until the window has room. Meanwhile the commands are only in the log, if there is one. This fails if
     /// they are purged or truncated there.
-    pub fn admit(&self, mut append: Append, bytes: usize, log: Option<LogStore>) -> WaitingAppend {
+    pub(crate) fn admit(&self, mut append: Append, bytes: usize, log: Option<LogStore>) -> WaitingAppend {
         let window = Arc::clone(&self.window);
         let bytes = bytes.min(LARGE_APPEND_WINDOW_BYTES) as u32;
         async move {

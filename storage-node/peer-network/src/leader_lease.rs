@@ -30,7 +30,7 @@ use tokio::time::Instant;
 const LEASE_SAFETY_FACTOR: f64 = 0.8;
 
 /// Returns the last entry that a replica has applied.
-pub type AppliedUpTo = Box<dyn Fn() -> Option<LogId> + Send + Sync>;
+pub(crate) type AppliedUpTo = Box<dyn Fn() -> Option<LogId> + Send + Sync>;
 
 /// The lease of one replica as the leader of its group.
 pub struct LeaderLease {
@@ -54,7 +54,7 @@ struct Acknowledgement {
 
 impl LeaderLease {
     /// Creates the lease of a replica. `applied_up_to` returns the last entry that it has applied.
-    pub fn new(applied_up_to: AppliedUpTo) -> Self {
+    pub(crate) fn new(applied_up_to: AppliedUpTo) -> Self {
         Self {
             applied_up_to,
             acknowledgements: Mutex::default(),
@@ -72,17 +72,17 @@ impl LeaderLease {
     }
 
     /// The last entry that is no longer retained for any follower.
-    pub fn purge_index(&self) -> u64 {
+    pub(crate) fn purge_index(&self) -> u64 {
         self.purge_index.load(Ordering::SeqCst)
     }
 
     /// The commit index for the followers: at most what the leader has applied.
-    pub fn follower_commit(&self, committed: Option<LogId>) -> Option<LogId> {
+    pub(crate) fn follower_commit(&self, committed: Option<LogId>) -> Option<LogId> {
         committed.min(self.applied())
     }
 
     /// The last entry that the leader has applied.
-    pub fn applied(&self) -> Option<LogId> {
+    pub(crate) fn applied(&self) -> Option<LogId> {
         (self.applied_up_to)()
     }
 
@@ -91,13 +91,13 @@ impl LeaderLease {
         self.followers_may_lag.store(may_lag, Ordering::Relaxed);
     }
 
-    pub fn followers_may_lag(&self) -> bool {
+    pub(crate) fn followers_may_lag(&self) -> bool {
         self.followers_may_lag.load(Ordering::Relaxed)
     }
 
     /// Records that a replica has acknowledged a message which was sent at `sent` in this term. The
     /// replica votes for no other leader for `lease_ms`.
-    pub fn record_acknowledgement(&self, replica: u64, term: u64, sent: Instant, lease_ms: u32) {
+    pub(crate) fn record_acknowledgement(&self, replica: u64, term: u64, sent: Instant, lease_ms: u32) {
         let duration = match simulation::is_enabled(Rule::FollowersLimitLease) {
             true => Duration::from_millis(lease_ms.into()).mul_f64(LEASE_SAFETY_FACTOR),
             false => Duration::MAX,
@@ -144,7 +144,7 @@ impl LeaderLease {
 
     /// Ends the lease of a term, because leadership is about to be transferred. The followers are
     /// free to vote for another leader.
-    pub fn release(&self, term: u64) {
+    pub(crate) fn release(&self, term: u64) {
         self.released_term.store(term, Ordering::SeqCst);
     }
 

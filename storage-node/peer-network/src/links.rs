@@ -48,7 +48,7 @@ pub struct Links {
 
 /// The result of the last probe of a link.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum LinkState {
+pub(crate) enum LinkState {
     #[default]
     Direct,
     Relayed,
@@ -87,12 +87,12 @@ struct LinkStream {
 }
 
 impl Links {
-    pub fn new(cluster: ClusterId, connect_timeout: Duration) -> Arc<Self> {
+    pub(crate) fn new(cluster: ClusterId, connect_timeout: Duration) -> Arc<Self> {
         Arc::new(Self { cluster, connect_timeout, by_address: Mutex::default() })
     }
 
     /// Opens a connection to a peer address. The caller limits the time.
-    pub fn open(&self, address: String) -> ConnectFuture {
+    pub(crate) fn open(&self, address: String) -> ConnectFuture {
         let link = self.link(&address);
         let cluster = self.cluster;
         Box::pin(async move {

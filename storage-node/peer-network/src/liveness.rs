@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use super::connection::ConnectionKind;
 use super::leader_lease::is_quorum;
-use super::peers::{NO_ROUTE, Peer, Peers};
+use super::peers::{NO_ROUTE, Peers};
 
 /// The round trip to a node is the shortest among this number of pings. Longer ones have waited for a processor.
 const ROUND_TRIP_SAMPLES: usize = 16;
@@ -92,7 +92,7 @@ impl NodeLiveness {
 }
 
 impl Liveness {
-    pub fn new(load: Arc<Load>) -> Self {
+    pub(crate) fn new(load: Arc<Load>) -> Self {
         Self {
             process: random::next_u64(),
             heartbeat_delay_ms: AtomicU32::new(0),
@@ -104,7 +104,7 @@ impl Liveness {
     }
 
     /// The response of this process to a ping.
-    pub fn pong(&self, disk: DiskLevel, cannot_reach_caller: bool) -> Pong {
+    pub(crate) fn pong(&self, disk: DiskLevel, cannot_reach_caller: bool) -> Pong {
         Pong {
             process: self.process,
             disk: disk.into(),
@@ -155,7 +155,7 @@ impl Liveness {
     }
 
     /// Finds the node with the fullest disk, if it is nearly full. Nodes that do not respond are ignored.
-    pub fn nearly_full(&self, nodes: impl FnOnce() -> Vec<NodeId>) -> Option<(DiskLevel, NodeId)> {
+    pub(crate) fn nearly_full(&self, nodes: impl FnOnce() -> Vec<NodeId>) -> Option<(DiskLevel, NodeId)> {
         if self.nearly_full.load(Ordering::Relaxed) == 0 {
             return None;
         }
@@ -213,7 +213,7 @@ impl Liveness {
     }
 
     /// Waits until a node responds, if its latest ping has failed.
-    pub async fn wait_until_responsive(&self, node: NodeId) {
+    pub(crate) async fn wait_until_responsive(&self, node: NodeId) {
         let mut recoveries = self.recoveries.subscribe();
         while self.is_unresponsive(node, Duration::ZERO) {
             if recoveries.changed().await.is_err() {
@@ -281,12 +281,6 @@ impl Liveness {
         }
     }
 
-    fn keep_only(&self, nodes: &[Arc<Peer>]) {
-        let mut all = self.nodes.lock();
-        all.retain(|node, _| nodes.iter().any(|peer| peer.node() == *node));
-        self.count_nearly_full(&all);
-    }
-
     fn count_nearly_full(&self, all: &BTreeMap<NodeId, NodeLiveness>) {
         let count = all.values().filter(|seen| seen.disk > DiskLevel::Normal).count();
         self.nearly_full.store(count, Ordering::Relaxed);
@@ -299,9 +293,7 @@ pub async fn ping_peers(peers: Arc<Peers>, period: Duration, timeout: Duration) 
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
-        let known = peers.known();
-        peers.liveness().keep_only(&known);
-        for peer in known {
+        for peer in peers.known() {
             let liveness = Arc::clone(peers.liveness());
             if liveness.begin_ping(peer.node()) {
                 tokio::spawn(async move {

@@ -20,7 +20,7 @@ use super::send_queue::{PushError, SendQueue};
 
 /// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CallError {
+pub(crate) enum CallError {
     /// The request was not delivered.
     #[error("not sent: {0}")]
     NotSent(String),
@@ -33,14 +33,14 @@ pub enum CallError {
 }
 
 /// The response to one append of a pipeline.
-pub struct PipelineResponse {
+pub(crate) struct PipelineResponse {
     /// The sequence number of the append.
     pub sequence: u64,
     pub response: AppendResponse,
 }
 
 /// One stream of frames to a peer.
-pub struct PeerStream {
+pub(crate) struct PeerStream {
     send_queue: SendQueue,
     /// The size of all entries, of all pipelines, that are sent and not acknowledged.
     pub in_flight: AtomicUsize,
@@ -66,7 +66,7 @@ struct PendingCalls {
 }
 
 impl PeerStream {
-    pub fn new(send_queue: SendQueue, load: &Arc<Load>) -> Self {
+    pub(crate) fn new(send_queue: SendQueue, load: &Arc<Load>) -> Self {
         Self {
             send_queue,
             in_flight: AtomicUsize::new(0),
@@ -76,23 +76,23 @@ impl PeerStream {
         }
     }
 
-    pub fn send_queue(&self) -> &SendQueue {
+    pub(crate) fn send_queue(&self) -> &SendQueue {
         &self.send_queue
     }
 
-    pub fn send(&self, message: Message) -> Result<(), PushError> {
+    pub(crate) fn send(&self, message: Message) -> Result<(), PushError> {
         let rejections = |error: &PushError| u64::from(*error == PushError::Full);
         let counters = &self.load.waits[WaitCause::SendQueue];
         self.send_queue.push(message).inspect_err(|error| counters.count_rejections(rejections(error)))
     }
 
     /// Why the stream has ended. None while it is open.
-    pub fn end_reason(&self) -> Option<String> {
+    pub(crate) fn end_reason(&self) -> Option<String> {
         self.waiting.lock().end_reason.clone()
     }
 
     /// Sends a request. The returned future is the response; dropping it discards the response.
-    pub fn call(self: &Arc<Self>, message: Message) -> Result<Call, CallError> {
+    pub(crate) fn call(self: &Arc<Self>, message: Message) -> Result<Call, CallError> {
         let id = message.id;
         let user = match &message.body {
             Some(Body::Forward(request)) => UserId(request.user),
@@ -113,7 +113,7 @@ impl PeerStream {
 
     /// Registers a pipeline. At most `max_responses` responses are buffered, which is also the
     /// maximum number of appends in flight.
-    pub fn open_pipeline(
+    pub(crate) fn open_pipeline(
         &self,
         id: u64,
         max_responses: usize,
@@ -128,13 +128,13 @@ impl PeerStream {
     }
 
     /// Removes a pipeline.
-    pub fn close_pipeline(&self, id: u64) {
+    pub(crate) fn close_pipeline(&self, id: u64) {
         self.waiting.lock().pipelines.remove(&id);
     }
 
     /// Passes the responses in a frame to the callers that wait for them. Other responses are
     /// dropped.
-    pub fn receive(&self, frame: Frame) {
+    pub(crate) fn receive(&self, frame: Frame) {
         let mut waiting = self.waiting.lock();
         for message in frame.messages {
             match message.body {
@@ -167,7 +167,7 @@ impl PeerStream {
     }
 
     /// Ends the stream. Each waiting caller gets an error that says whether its request was sent.
-    pub fn fail_all(&self, why: &str) {
+    pub(crate) fn fail_all(&self, why: &str) {
         let unsent = self.send_queue.close();
         let (calls, pipelines) = {
             let mut waiting = self.waiting.lock();
@@ -202,7 +202,7 @@ impl PendingCalls {
 }
 
 /// A request that waits for its response.
-pub struct Call {
+pub(crate) struct Call {
     session: Arc<PeerStream>,
     id: u64,
     receiver: oneshot::Receiver<Outcome>,

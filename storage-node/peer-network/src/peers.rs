@@ -98,7 +98,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub fn dialer(&self, to: NodeId) -> Dialer {
+    pub(crate) fn dialer(&self, to: NodeId) -> Dialer {
         Dialer {
             identity: self.identity,
             to,
@@ -185,7 +185,7 @@ impl Peers {
         NetworkFactory::new(Arc::clone(self), group.0, replica.0, lease)
     }
 
-    /// The peer for a node. It stays the same until it is removed.
+    /// The peer for a node. It stays the same while this process runs.
     pub fn peer(&self, node: NodeId) -> Arc<Peer> {
         let mut peers = self.by_node.lock();
         let peer = peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node, &self.shared)));
@@ -245,14 +245,6 @@ impl Peers {
         &self.shared.counters
     }
 
-    /// Closes the connections to a node that has left the cluster.
-    pub fn remove(&self, node: NodeId) {
-        let peer = self.by_node.lock().remove(&node);
-        if let Some(peer) = peer {
-            peer.close();
-        }
-    }
-
     /// Closes all connections to the current peers. All pending requests fail, and no more are
     /// sent.
     pub fn close(&self) {
@@ -291,7 +283,7 @@ impl Peer {
     }
 
     /// The connection for a kind of message.
-    pub fn connection(&self, kind: ConnectionKind) -> &Arc<PeerConnection> {
+    pub(crate) fn connection(&self, kind: ConnectionKind) -> &Arc<PeerConnection> {
         match kind {
             ConnectionKind::Log => &self.log,
             ConnectionKind::Control => &self.control,

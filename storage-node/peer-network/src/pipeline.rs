@@ -102,7 +102,7 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     /// Opens a pipeline over a connection. Returns the input if the connection rejects it.
-    pub fn open(
+    pub(crate) fn open(
         connection: &Arc<PeerConnection>,
         route: Route,
         input: S,

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use super::transport::PROTOCOL_VERSION;
 
 /// The first bytes of a connection to a relay.
-pub const GREETING: [u8; 8] = [b't', b'r', b'r', b'e', b'l', b'a', b'y', PROTOCOL_VERSION];
+pub(crate) const GREETING: [u8; 8] = [b't', b'r', b'r', b'e', b'l', b'a', b'y', PROTOCOL_VERSION];
 /// Further connections are closed, and their callers look for another relay.
 const MAX_CONNECTIONS: usize = 512;
 /// The buffer for each direction of a connection. Nothing is read until it is written.
@@ -31,19 +31,19 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Relays the connections of other nodes.
-pub struct Relay {
+pub(crate) struct Relay {
     cluster: ClusterId,
     permits: Semaphore,
 }
 
 impl Relay {
-    pub fn new(cluster: ClusterId) -> Self {
+    pub(crate) fn new(cluster: ClusterId) -> Self {
         Self { cluster, permits: Semaphore::new(MAX_CONNECTIONS) }
     }
 
     /// Serves a connection whose greeting was read, until either side ends. `open` must refuse all but the
     /// addresses of peers: otherwise a caller could reach any server in this node's network.
-    pub async fn serve(
+    pub(crate) async fn serve(
         &self,
         mut caller: Box<dyn ByteStream>,
         open: impl FnOnce(String) -> Option<ConnectFuture>,
@@ -86,7 +86,7 @@ impl Relay {
 }
 
 /// Opens a connection to the peer address `target` through the node at `relay`. The caller limits the time.
-pub async fn open(cluster: ClusterId, relay: &str, target: &str) -> ConnectResult {
+pub(crate) async fn open(cluster: ClusterId, relay: &str, target: &str) -> ConnectResult {
     let length = u16::try_from(target.len()).map_err(io::Error::other)?;
     let request = [&GREETING[..], &cluster.to_bytes(), &length.to_be_bytes(), target.as_bytes()].concat();
     let mut stream = network::open(relay).await?;

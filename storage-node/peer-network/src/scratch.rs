@@ -45,7 +45,7 @@ impl Scratch {
     }
 
     /// Encrypts the files. They are decrypted when they are sent, because each node has its own key.
-    pub fn cipher(&self) -> Option<&Cipher> {
+    pub(crate) fn cipher(&self) -> Option<&Cipher> {
         self.cipher.as_ref()
     }
 

@@ -105,19 +105,23 @@ impl SendQueue {
     }
 
     /// Queues a response. The number of accepted requests limits the small ones, and a large one has its `memory`.
-    pub fn push_response(&self, message: Message, memory: Option<Reservation>) -> Result<(), PushError> {
+    pub(crate) fn push_response(
+        &self,
+        message: Message,
+        memory: Option<Reservation>,
+    ) -> Result<(), PushError> {
         let bytes = message.encoded_len();
         self.shared.state.lock().push(QueuedMessage { message, bytes, _memory: memory })
     }
 
     /// Whether the queue exceeds its limits.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         let state = self.shared.state.lock();
         state.bytes > self.shared.limits.bytes || state.queue.len() > self.shared.limits.messages
     }
 
     /// Ends the stream at once and returns the messages that were not sent.
-    pub fn close(&self) -> Vec<Message> {
+    pub(crate) fn close(&self) -> Vec<Message> {
         self.shared.state.lock().close()
     }
 }

@@ -19,7 +19,7 @@ use super::interrupted_snapshots::InterruptedSnapshots;
 
 /// Why a snapshot is not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum AdmissionError {
+pub(crate) enum AdmissionError {
     /// The node receives the maximum number of snapshots.
     #[error("this node is receiving the maximum number of snapshots")]
     LimitReached,
@@ -35,7 +35,7 @@ pub enum AdmissionError {
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The admitted snapshots of one node.
-pub struct SnapshotAdmission {
+pub(crate) struct SnapshotAdmission {
     max_snapshots: usize,
     reservation_timeout: Duration,
     disk: Arc<DiskMonitor>,
@@ -54,7 +54,7 @@ struct Reservation {
 }
 
 /// A snapshot that is being received. Dropping it ends the admission.
-pub struct AdmittedSnapshot {
+pub(crate) struct AdmittedSnapshot {
     admission: Arc<SnapshotAdmission>,
     route: Route,
 }
@@ -62,7 +62,11 @@ pub struct AdmittedSnapshot {
 impl SnapshotAdmission {
     /// Admits at most `max_snapshots` snapshots at the same time. A reservation expires after
     /// `reservation_timeout`.
-    pub fn new(max_snapshots: usize, reservation_timeout: Duration, disk: Arc<DiskMonitor>) -> Arc<Self> {
+    pub(crate) fn new(
+        max_snapshots: usize,
+        reservation_timeout: Duration,
+        disk: Arc<DiskMonitor>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             max_snapshots,
             reservation_timeout,
@@ -75,7 +79,7 @@ impl SnapshotAdmission {
     }
 
     /// Reserves an admission for a snapshot of about this size, or renews it.
-    pub fn reserve(&self, route: Route, bytes: u64) -> Result<(), AdmissionError> {
+    pub(crate) fn reserve(&self, route: Route, bytes: u64) -> Result<(), AdmissionError> {
         let mut reservations = self.reservations.lock();
         self.check_available(&mut reservations, route)?;
         // Data that was already received from the other snapshots counts twice, which is on the
@@ -97,14 +101,14 @@ impl SnapshotAdmission {
     }
 
     /// The partitions whose snapshots were recently rejected because they do not fit, with their sizes.
-    pub fn shortages(&self) -> BTreeMap<PartitionId, u64> {
+    pub(crate) fn shortages(&self) -> BTreeMap<PartitionId, u64> {
         let mut shortages = self.shortages.lock();
         shortages.retain(|_, (_, offered_at)| offered_at.elapsed() < self.reservation_timeout);
         shortages.iter().map(|(partition, (bytes, _))| (*partition, *bytes)).collect()
     }
 
     /// Whether a snapshot of the group is being received.
-    pub fn is_receiving(&self, group: u64) -> bool {
+    pub(crate) fn is_receiving(&self, group: u64) -> bool {
         let reservations = self.reservations.lock();
         reservations
             .iter()
@@ -126,7 +130,7 @@ impl SnapshotAdmission {
     }
 
     /// Cancels a reservation.
-    pub fn cancel(&self, route: Route) {
+    pub(crate) fn cancel(&self, route: Route) {
         let mut reservations = self.reservations.lock();
         if reservations.get(&route).is_some_and(|reservation| reservation.expires_at.is_some()) {
             reservations.remove(&route);
@@ -134,7 +138,7 @@ impl SnapshotAdmission {
     }
 
     /// Starts to receive a snapshot. Without a reservation it needs a free admission.
-    pub fn begin(self: &Arc<Self>, route: Route) -> Result<AdmittedSnapshot, AdmissionError> {
+    pub(crate) fn begin(self: &Arc<Self>, route: Route) -> Result<AdmittedSnapshot, AdmissionError> {
         let mut reservations = self.reservations.lock();
         self.check_available(&mut reservations, route)?;
         reservations.entry(route).or_insert(Reservation { bytes: 0, expires_at: None }).expires_at = None;

@@ -37,7 +37,7 @@ const FINAL_CODES: [Code; 4] =
     [Code::InvalidArgument, Code::DataLoss, Code::Aborted, Code::ResourceExhausted];
 
 /// Receives snapshots from peers.
-pub struct SnapshotReceiver {
+pub(crate) struct SnapshotReceiver {
     pub identity: Identity,
     pub replicas: Arc<dyn Replicas>,
     pub files: FileReceiver,
@@ -46,7 +46,7 @@ pub struct SnapshotReceiver {
 }
 
 /// Receives the files of a snapshot.
-pub struct FileReceiver {
+pub(crate) struct FileReceiver {
     pub settings: PeerSettings,
     pub scratch: Arc<Scratch>,
     pub counters: Arc<Counters>,
@@ -54,7 +54,7 @@ pub struct FileReceiver {
 
 impl SnapshotReceiver {
     /// Receives and installs one snapshot.
-    pub async fn receive(
+    pub(crate) async fn receive(
         &self,
         request: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<SnapshotResponse>, Status> {
@@ -142,7 +142,7 @@ async fn acknowledge(endpoint: &dyn Endpoint, vote: Vote, last: Option<LogId>) -
 
 impl FileReceiver {
     /// Receives the first message.
-    pub async fn head(&self, pieces: &mut Streaming<SnapshotChunk>) -> Result<SnapshotHead, Status> {
+    pub(crate) async fn head(&self, pieces: &mut Streaming<SnapshotChunk>) -> Result<SnapshotHead, Status> {
         match self.next(pieces).await? {
             Some(Chunk::Head(head)) => Ok(head),
             _ => Err(Status::invalid_argument("the first message of a snapshot must be its head")),
@@ -159,14 +159,14 @@ impl FileReceiver {
         }
     }
 
-    pub async fn empty_folder(&self) -> Result<ReceivedFiles, Status> {
+    pub(crate) async fn empty_folder(&self) -> Result<ReceivedFiles, Status> {
         let scratch = Arc::clone(&self.scratch);
         let folder = threads::blocking(move || scratch.folder("receive")).await.map_err(storage_error)?;
         Ok(ReceivedFiles::new(Vec::new(), Arc::new(folder)))
     }
 
     /// Receives all messages after the first one. Each file is added to `files` once it is complete.
-    pub async fn receive(
+    pub(crate) async fn receive(
         &self,
         pieces: &mut Streaming<SnapshotChunk>,
         files: &mut ReceivedFiles,

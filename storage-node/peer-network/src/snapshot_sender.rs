@@ -44,7 +44,7 @@ const RESUME_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a snapshot could not be sent.
 #[derive(Debug, thiserror::Error)]
-pub enum SendError {
+pub(crate) enum SendError {
     /// The files could not be written or read.
     #[error("the files of the snapshot could not be created")]
     Files(#[source] io::Error),
@@ -102,7 +102,7 @@ impl Transfer {
 impl SnapshotSender {
     /// Sends a snapshot. Returns the receiver's vote after the installation, or at once if that
     /// vote is higher.
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         vote: Vote,
         meta: &SnapshotMeta,
@@ -205,7 +205,7 @@ impl SnapshotSender {
     }
 
     /// Sends a snapshot that the peer has requested, as the response to its call.
-    pub async fn respond(
+    pub(crate) async fn respond(
         &self,
         head: SnapshotHead,
         snapshot: SnapshotFiles,

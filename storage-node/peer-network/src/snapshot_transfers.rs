@@ -70,14 +70,14 @@ impl SnapshotTransfers {
 
 impl SnapshotTransfer<'_> {
     /// Records that the receiver has only this many bytes after a broken connection.
-    pub fn set_sent(&self, bytes: u64) {
+    pub(crate) fn set_sent(&self, bytes: u64) {
         if let Some(transfer) = self.transfers.active.lock().get_mut(&self.to) {
             transfer.sent_bytes = bytes;
         }
     }
 
     /// Records that this many bytes were sent.
-    pub fn add_sent(&self, bytes: usize) {
+    pub(crate) fn add_sent(&self, bytes: usize) {
         if let Some(transfer) = self.transfers.active.lock().get_mut(&self.to) {
             transfer.sent_bytes += bytes as u64;
         }

@@ -23,7 +23,7 @@ pub struct TimerSignals {
 /// The last heartbeat that a follower has acknowledged.
 #[derive(Debug, Clone, Copy)]
 pub struct HeartbeatResponse {
-    pub term: u64,
+    pub(crate) term: u64,
     pub sent: Instant,
     /// The last entry that the follower has, and knows to be committed.
     pub committed: Option<LogId>,

@@ -36,7 +36,7 @@ use super::send_queue::Frames;
 pub const PROTOCOL_VERSION: u8 = 1;
 /// The first bytes in both directions: a magic number, and the version. HTTP/2 starts with other
 /// bytes.
-pub const GREETING: [u8; 8] = [b't', b'r', b'i', b'l', b'i', b't', b'h', PROTOCOL_VERSION];
+pub(crate) const GREETING: [u8; 8] = [b't', b'r', b'i', b'l', b'i', b't', b'h', PROTOCOL_VERSION];
 const LENGTH_BYTES: usize = 4;
 /// The maximum length of a frame until the sender is identified. The first one is a hello or a rejection.
 const MAX_FIRST_FRAME_BYTES: usize = 4 << 10;
@@ -91,7 +91,7 @@ pub struct FramedTransport {
 
 impl FramedTransport {
     /// Exchanges the greetings on a new connection to a node.
-    pub async fn greet(mut wire: Box<dyn ByteStream>) -> Result<Self, TransportError> {
+    pub(crate) async fn greet(mut wire: Box<dyn ByteStream>) -> Result<Self, TransportError> {
         wire.write_all(&GREETING).await?;
         wire.flush().await?;
         let mut reply = [0; GREETING.len()];
@@ -100,7 +100,7 @@ impl FramedTransport {
     }
 
     /// Wraps a connection after both sides have sent the greeting.
-    pub fn new(wire: Box<dyn ByteStream>) -> Self {
+    pub(crate) fn new(wire: Box<dyn ByteStream>) -> Self {
         let mut keepalive = tokio::time::interval_at(clock::now() + KEEPALIVE_INTERVAL, KEEPALIVE_INTERVAL);
         keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
@@ -118,12 +118,12 @@ impl FramedTransport {
     }
 
     /// Sends the frames of this stream from now on.
-    pub fn send_all(&mut self, frames: Frames) {
+    pub(crate) fn send_all(&mut self, frames: Frames) {
         self.outgoing = Some(frames);
     }
 
     /// Accepts frames of any size from an identified node. A large one is read once the pool has room for it.
-    pub fn accept_large_frames(&mut self, pool: &Arc<Pool>, from: NodeId) {
+    pub(crate) fn accept_large_frames(&mut self, pool: &Arc<Pool>, from: NodeId) {
         self.pool = Some((Arc::clone(pool), UserId::named(&from.to_bytes()).holder(Purpose::Peers)));
     }
 

@@ -52,7 +52,7 @@ impl VoteGuard {
     }
 
     /// Ends the guard if the transfer is from the leader whose vote the replica has stored.
-    pub fn end_by_transfer(&self, from_leader: &Vote, stored: &Vote) {
+    pub(crate) fn end_by_transfer(&self, from_leader: &Vote, stored: &Vote) {
         if stored.is_committed() && from_leader == stored && self.is_active() {
             tracing::info!(leader = %from_leader, "the leader has transferred leadership: the vote guard ends early");
             *self.until.lock() = None;

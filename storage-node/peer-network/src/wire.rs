@@ -26,7 +26,7 @@ pub enum BadMessage {
     SnapshotMeta(#[from] InvalidMembership),
 }
 
-pub fn encode_vote(vote: &Vote) -> internal::Vote {
+pub(crate) fn encode_vote(vote: &Vote) -> internal::Vote {
     let leader = vote.leader_id();
     internal::Vote {
         term: leader.term,
@@ -36,7 +36,7 @@ pub fn encode_vote(vote: &Vote) -> internal::Vote {
     }
 }
 
-pub fn decode_vote(vote: Option<internal::Vote>) -> Result<Vote, BadMessage> {
+pub(crate) fn decode_vote(vote: Option<internal::Vote>) -> Result<Vote, BadMessage> {
     let vote = vote.ok_or(BadMessage::Missing("vote"))?;
     if !vote.has_replica {
         return Err(BadMessage::Missing("replica in its vote"));
@@ -160,7 +160,9 @@ pub fn decode_transfer(
 }
 
 /// Encodes the result of a leadership transfer.
-pub fn encode_transfer_result(answer: &TransferLeaderResponse<TypeConfig>) -> internal::TransferResponse {
+pub(crate) fn encode_transfer_result(
+    answer: &TransferLeaderResponse<TypeConfig>,
+) -> internal::TransferResponse {
     use transfer_response::Outcome;
     let outcome = match answer {
         Ok(()) => Outcome::Ok(true),
@@ -174,7 +176,7 @@ pub fn encode_transfer_result(answer: &TransferLeaderResponse<TypeConfig>) -> in
 }
 
 /// Decodes the result of a leadership transfer. The expected values come from the request.
-pub fn decode_transfer_result(
+pub(crate) fn decode_transfer_result(
     answer: internal::TransferResponse,
     request: &TransferLeaderRequest<TypeConfig>,
 ) -> Result<TransferLeaderResponse<TypeConfig>, BadMessage> {

@@ -1,7 +1,6 @@
 //! Validates moves independently of the planner, with which it shares no code.
 //!
-//! Any caller with moves, from the planner or from a user, can check whether they would make a
-//! partition's placement worse.
+//! The tests check with it that no plan makes a partition's placement worse.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +12,7 @@ use placement::{
 /// The reason to reject a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{mv}: {fault}")]
-pub struct Violation {
+pub(crate) struct Violation {
     pub mv: Move,
     /// The rule that it violates.
     #[source]
@@ -22,7 +21,7 @@ pub struct Violation {
 
 /// The rules that a move can violate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// The partition is not on the map.
     #[error("there is no such partition")]
     NoSuchPartition,
@@ -105,7 +104,7 @@ pub enum Fault {
 
 /// Checks each move against the map after the previous moves. If a move's only purpose is to
 /// balance loads, the whole plan must make them more even.
-pub fn check(
+pub(crate) fn check(
     map: &PartitionMap,
     leaders: &Leaders,
     moves: &[Move],

@@ -23,13 +23,14 @@
 mod balance;
 mod by_load;
 mod by_size;
-pub mod check;
+#[cfg(test)]
+mod check;
 mod cost_model;
 mod draft;
 mod idle;
 mod layout;
 mod leaders;
-pub mod load;
+mod load;
 mod new_table;
 mod nodes;
 mod rebalancer;
@@ -46,10 +47,9 @@ pub(crate) mod test_cluster;
 #[cfg(test)]
 mod tests;
 
-pub use check::{Violation, check};
 pub use load::{LOAD_WINDOW_MS, Loads, ProcessorTime, Rate};
-pub use new_table::{NotEnoughNodes, place_table};
-pub use rebalancer::{Cluster, Merge, Plan, Rebalancer, Split};
+pub use new_table::place_table;
+pub use rebalancer::{Cluster, Plan, Rebalancer};
 
 use balance::{Budget, balance_loads};
 use layout::Layout;

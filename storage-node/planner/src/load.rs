@@ -40,14 +40,14 @@ pub struct Rate {
 
 impl Loads {
     /// The operations on each bucket of a range.
-    pub fn of_buckets(&self, table: TableId, range: BucketRange) -> &[Rate] {
+    pub(crate) fn of_buckets(&self, table: TableId, range: BucketRange) -> &[Rate] {
         let buckets = self.tables.get(&table).map_or(&[][..], Vec::as_slice);
         let end = buckets.len().min(usize::from(range.last.0) + 1);
         buckets.get(usize::from(range.first.0)..end).unwrap_or_default()
     }
 
     /// The operations on a range.
-    pub fn of_range(&self, table: TableId, range: BucketRange) -> Rate {
+    pub(crate) fn of_range(&self, table: TableId, range: BucketRange) -> Rate {
         self.of_buckets(table, range).iter().fold(Rate::default(), |sum, rate| Rate {
             reads: sum.reads + rate.reads,
             writes: sum.writes + rate.writes,
@@ -56,7 +56,7 @@ impl Loads {
 }
 
 impl Rate {
-    pub fn operations(self) -> f64 {
+    pub(crate) fn operations(self) -> f64 {
         self.reads + self.writes
     }
 }

@@ -25,13 +25,13 @@ pub(crate) fn node(number: usize) -> NodeId {
 
 impl TestCluster {
     /// Creates nodes `node-1`, `node-2` and so on in the given zones.
-    pub fn with_zones(zones: &[&str]) -> Self {
+    pub(crate) fn with_zones(zones: &[&str]) -> Self {
         let mut sketch = Self::default();
         zones.iter().for_each(|zone| sketch.add_node(zone, ""));
         sketch
     }
 
-    pub fn add_node(&mut self, zone: &str, host: &str) {
+    pub(crate) fn add_node(&mut self, zone: &str, host: &str) {
         let number = self.map.nodes.len() + 1;
         let known = Node {
             id: node(number),
@@ -44,18 +44,18 @@ impl TestCluster {
         self.map.nodes.insert(known.id, known);
     }
 
-    pub fn set_state(&mut self, number: usize, state: NodeState) {
+    pub(crate) fn set_state(&mut self, number: usize, state: NodeState) {
         self.map.nodes.get_mut(&node(number)).unwrap().state = state;
     }
 
-    pub fn add_table(&mut self, name: &str, partitions: u16, replicas: u8) {
+    pub(crate) fn add_table(&mut self, name: &str, partitions: u16, replicas: u8) {
         let places = place_table(&self.map, partitions, replicas).unwrap();
         self.add_table_at(name, replicas, &places);
     }
 
     /// Adds a table with its partitions on the given nodes. The first node of each list is the
     /// leader.
-    pub fn add_table_at(&mut self, name: &str, replicas: u8, places: &[Vec<NodeId>]) {
+    pub(crate) fn add_table_at(&mut self, name: &str, replicas: u8, places: &[Vec<NodeId>]) {
         let id = TableId(self.map.tables.len() as u32 + 1);
         let buckets = BucketCount::new(1024).unwrap();
         let name = TableName::parse(name).unwrap();
@@ -78,17 +78,17 @@ impl TestCluster {
         }
     }
 
-    pub fn set_replicas(&mut self, replicas: u8) {
+    pub(crate) fn set_replicas(&mut self, replicas: u8) {
         self.map.tables.values_mut().for_each(|table| table.replicas = replicas);
     }
 
-    pub fn plan(&self) -> Vec<Move> {
+    pub(crate) fn plan(&self) -> Vec<Move> {
         plan(&self.map, &self.leaders, &self.policy)
     }
 
     /// Executes moves. If a partition loses its leader, the voter with the lowest id becomes the
     /// leader: the plan must work with any choice.
-    pub fn execute(&mut self, moves: &[Move]) {
+    pub(crate) fn execute(&mut self, moves: &[Move]) {
         self.map = apply(&self.map, moves);
         for mv in moves {
             if let Move::TransferLeader { partition, to, .. } = mv {
@@ -102,7 +102,7 @@ impl TestCluster {
 
     /// Plans and executes moves until a plan is empty. Returns the plans. The checker must accept
     /// each of them.
-    pub fn execute_all_plans(&mut self) -> Vec<Vec<Move>> {
+    pub(crate) fn execute_all_plans(&mut self) -> Vec<Vec<Move>> {
         let mut plans = Vec::new();
         loop {
             let moves = self.plan();
@@ -118,28 +118,28 @@ impl TestCluster {
     }
 
     /// The number of replicas on each serving node.
-    pub fn replica_counts(&self) -> Vec<usize> {
+    pub(crate) fn replica_counts(&self) -> Vec<usize> {
         let held = |id| self.map.partitions.values().filter(|part| part.replica_on(id).is_some()).count();
         self.serving().map(held).collect()
     }
 
     /// The number of leaders on each serving node.
-    pub fn leader_counts(&self) -> Vec<usize> {
+    pub(crate) fn leader_counts(&self) -> Vec<usize> {
         self.serving().map(|id| self.leaders.values().filter(|leader| **leader == id).count()).collect()
     }
 
-    pub fn serving(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn serving(&self) -> impl Iterator<Item = NodeId> {
         let serves = |node: &&Node| node.state == NodeState::Serving;
         self.map.nodes.values().filter(serves).map(|node| node.id)
     }
 
-    pub fn replicas(&self) -> usize {
+    pub(crate) fn replicas(&self) -> usize {
         self.map.partitions.values().map(|partition| partition.replicas.len()).sum()
     }
 
     /// Renders the cluster as a table with a line for each node. `*` marks the partitions that it
     /// leads.
-    pub fn render(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         let mut text = String::from("node     state     zone  host  replicas  leaders  partitions\n");
         for known in self.map.nodes.values() {
             let held: Vec<_> =
@@ -165,7 +165,7 @@ impl TestCluster {
     }
 
     /// Renders the cluster before, all plans until the plan is empty, and the cluster after.
-    pub fn render_plans(mut self) -> String {
+    pub(crate) fn render_plans(mut self) -> String {
         let mut text = format!("before\n\n{}", self.render());
         let mut map = self.map.clone();
         let plans = self.execute_all_plans();

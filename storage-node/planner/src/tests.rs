@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use placement::{Move, NodeState, PartitionMap, Role, apply};
 
+use super::new_table::NotEnoughNodes;
 use super::test_cluster::{TestCluster, is_even, node};
-use super::{NotEnoughNodes, Policy, place_table};
+use super::{Policy, place_table};
 
 fn three_nodes() -> TestCluster {
     let mut sketch = TestCluster::with_zones(&["", "", ""]);
@@ -227,6 +228,7 @@ fn moves_that_do_not_match_the_map_have_no_effect() {
 /// balanced. Only `make bench-limits` enforces the limit.
 #[test]
 #[ignore = "make test-exhaustive"]
+#[expect(clippy::disallowed_methods, reason = "it measures real time")]
 fn a_large_cluster_is_planned_quickly() {
     let zones: Vec<&str> = (0..90).map(|number| ["a", "b", "c"][number % 3]).collect();
     let mut sketch = TestCluster::with_zones(&zones);

@@ -13,7 +13,7 @@ use state_machine::access::common_prefix;
 
 /// The most steps for a message to a channel of [`REFERENCE_CHANNEL_BYTES`]. Further patterns are rejected.
 const MAX_STEPS: usize = 64 << 10;
-pub const REFERENCE_CHANNEL_BYTES: usize = 256;
+pub(crate) const REFERENCE_CHANNEL_BYTES: usize = 256;
 /// What each subscriber adds to the steps of its pattern.
 const SUBSCRIBER_STEPS: usize = 16;
 /// A channel takes at most one lookup for each of these bytes.
@@ -25,25 +25,25 @@ const LOOKUP_STEPS: usize = 64;
 pub struct TooManyPatterns;
 
 #[derive(Default)]
-pub struct PatternIndex {
+pub(crate) struct PatternIndex {
     /// By their literal prefix, and then by their source.
     patterns: BTreeMap<Bytes, BTreeMap<Bytes, SubscribedPattern>>,
     steps: usize,
 }
 
-pub struct SubscribedPattern {
+pub(crate) struct SubscribedPattern {
     pub pattern: Pattern,
     /// The ids of the connections.
     pub subscribers: BTreeSet<u64>,
 }
 
 impl PatternIndex {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.patterns.is_empty()
     }
 
     /// Adds all patterns for a subscriber, or none.
-    pub fn add(&mut self, id: u64, patterns: &[Pattern]) -> Result<(), TooManyPatterns> {
+    pub(crate) fn add(&mut self, id: u64, patterns: &[Pattern]) -> Result<(), TooManyPatterns> {
         let added: Vec<_> = patterns.iter().filter(|pattern| self.insert(id, pattern)).collect();
         if self.steps <= MAX_STEPS {
             return Ok(());
@@ -52,7 +52,7 @@ impl PatternIndex {
         Err(TooManyPatterns)
     }
 
-    pub fn remove(&mut self, id: u64, source: &[u8]) {
+    pub(crate) fn remove(&mut self, id: u64, source: &[u8]) {
         let prefix = indexed_prefix(source);
         let Some(by_source) = self.patterns.get_mut(prefix) else { return };
         let Some(entry) = by_source.get_mut(source) else { return };
@@ -68,7 +68,7 @@ impl PatternIndex {
     }
 
     /// The patterns that match a channel.
-    pub fn matching(&self, channel: &[u8], steps: &mut StepCount) -> Vec<&SubscribedPattern> {
+    pub(crate) fn matching(&self, channel: &[u8], steps: &mut StepCount) -> Vec<&SubscribedPattern> {
         let mut found = Vec::new();
         let mut rest = channel;
         while let Some((prefix, by_source)) =
@@ -113,7 +113,7 @@ impl SubscribedPattern {
 }
 
 /// The most steps that the limited patterns of one user take for a channel.
-pub fn max_steps(channel: &[u8]) -> usize {
+pub(crate) fn max_steps(channel: &[u8]) -> usize {
     MAX_STEPS * channel.len().div_ceil(REFERENCE_CHANNEL_BYTES).max(1)
 }
 

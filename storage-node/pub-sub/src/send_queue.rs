@@ -21,11 +21,11 @@ const MAX_UNRESPONSIVE_QUEUE_BYTES: usize = 4 << 20;
 const MAX_LOST_BYTES: usize = 256 << 10;
 
 /// Gets the number of receivers of a message. `None`: its publisher does not wait.
-pub type Waiter = Option<oneshot::Sender<u64>>;
+pub(crate) type Waiter = Option<oneshot::Sender<u64>>;
 
 /// What one node has not been sent yet.
 #[derive(Default)]
-pub struct SendQueue {
+pub(crate) struct SendQueue {
     queue: VecDeque<(PublishedMessage, Waiter)>,
     queued_bytes: usize,
     lost: HashSet<PubSubChannel>,
@@ -37,7 +37,11 @@ pub struct SendQueue {
 impl SendQueue {
     /// Queues a message. Returns the number of its receivers to wait for, unless the node is unresponsive.
     /// Such a node still gets the message if it is back at the next attempt.
-    pub fn push(&mut self, message: PublishedMessage, is_responsive: bool) -> Option<oneshot::Receiver<u64>> {
+    pub(crate) fn push(
+        &mut self,
+        message: PublishedMessage,
+        is_responsive: bool,
+    ) -> Option<oneshot::Receiver<u64>> {
         let is_responsive = is_responsive && !self.has_failed;
         if !is_responsive && self.queued_bytes >= MAX_UNRESPONSIVE_QUEUE_BYTES {
             self.record_loss(message.channel);
@@ -50,7 +54,7 @@ impl SendQueue {
     }
 
     /// Takes all losses and the oldest messages. `None`: there is nothing to send.
-    pub fn next_batch(&mut self) -> Option<(DeliverMessagesRequest, Vec<Waiter>)> {
+    pub(crate) fn next_batch(&mut self) -> Option<(DeliverMessagesRequest, Vec<Waiter>)> {
         if self.queue.is_empty() && self.lost_bytes == 0 {
             return None;
         }
@@ -76,13 +80,13 @@ impl SendQueue {
     }
 
     /// Records that the node has received the last batch.
-    pub fn confirm(&mut self) {
+    pub(crate) fn confirm(&mut self) {
         self.has_failed = false;
     }
 
     /// Records that a batch may not have arrived. The queued messages are given up too, so that their
     /// publishers do not wait for another timeout.
-    pub fn fail(&mut self, batch: DeliverMessagesRequest) {
+    pub(crate) fn fail(&mut self, batch: DeliverMessagesRequest) {
         self.has_failed = true;
         self.queued_bytes = 0;
         if batch.all_lost {

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A node with subscribers reports at least this often.
-pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The most memory that another node needs for the subscriptions of this one.
 const MAX_REPORTED_BYTES: usize = 4 << 20;
 const CHANNEL_BYTES: usize = 32;
@@ -46,7 +46,7 @@ struct State {
 
 /// A channel, or the pattern of one user.
 #[derive(Clone, Copy)]
-pub struct SubscriptionName<'a> {
+pub(crate) struct SubscriptionName<'a> {
     pub table: &'a str,
     pub kind: SubscriptionKind,
     pub user: &'a str,
@@ -124,7 +124,7 @@ impl State {
 }
 
 impl SubscriptionName<'_> {
-    pub fn id(self) -> u64 {
+    pub(crate) fn id(self) -> u64 {
         let user = if self.kind == SubscriptionKind::Pattern { self.user } else { "" };
         let parts = [self.table.as_bytes(), user.as_bytes(), self.name];
         parts.into_iter().fold(self.kind as u64, |hash, part| xxh3_64_with_seed(part, hash))

@@ -15,7 +15,7 @@ const ENTRY_OVERHEAD: usize = 96;
 const MEMBERSHIP_BYTES: usize = 512;
 
 /// The approximate size of an entry.
-pub fn entry_size(entry: &Entry) -> usize {
+pub(crate) fn entry_size(entry: &Entry) -> usize {
     ENTRY_OVERHEAD
         + match &entry.payload {
             EntryPayload::Blank => 0,
@@ -26,24 +26,24 @@ pub fn entry_size(entry: &Entry) -> usize {
 
 /// The shared memory budget of the caches of a node.
 #[derive(Debug)]
-pub struct CacheBudget {
+pub(crate) struct CacheBudget {
     used: AtomicUsize,
     limit: usize,
 }
 
 impl CacheBudget {
     /// A budget of this many bytes.
-    pub fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self { used: AtomicUsize::new(0), limit }
     }
 
     /// Whether the caches must drop entries.
-    pub fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.used() > self.limit
     }
 
     /// The bytes in use.
-    pub fn used(&self) -> usize {
+    pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 }
@@ -54,7 +54,7 @@ impl CacheBudget {
 /// limited where writes are admitted. Other entries are dropped when the cache is over its limit,
 /// oldest first.
 #[derive(Debug)]
-pub struct EntryCache {
+pub(crate) struct EntryCache {
     entries: VecDeque<Entry>,
     bytes: usize,
     limit: usize,
@@ -67,24 +67,24 @@ pub struct EntryCache {
 
 impl EntryCache {
     /// An empty cache with its own limit, and a budget that all caches share.
-    pub fn new(limit: usize, budget: Arc<CacheBudget>) -> Self {
+    pub(crate) fn new(limit: usize, budget: Arc<CacheBudget>) -> Self {
         Self { entries: VecDeque::new(), bytes: 0, limit, budget, pending: VecDeque::new(), next_append: 0 }
     }
 
     /// The index of the oldest entry here.
-    pub fn first_index(&self) -> Option<u64> {
+    pub(crate) fn first_index(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index())
     }
 
     /// The cached entries from an index on, oldest first.
-    pub fn from(&self, index: u64) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn from(&self, index: u64) -> impl Iterator<Item = &Entry> {
         let skipped = self.first_index().map_or(0, |first| index.saturating_sub(first));
         self.entries.iter().skip(usize::try_from(skipped).unwrap_or(usize::MAX))
     }
 
     /// Adds entries, which must follow the cached ones. They are pinned until the append with the
     /// returned number is [durable](Self::durable).
-    pub fn append(&mut self, entries: &[Entry]) -> u64 {
+    pub(crate) fn append(&mut self, entries: &[Entry]) -> u64 {
         let number = self.next_append;
         self.next_append += 1;
         if let Some(first) = entries.first() {
@@ -97,7 +97,7 @@ impl EntryCache {
     }
 
     /// Unpins the entries of this append and of all earlier ones.
-    pub fn durable(&mut self, number: u64) {
+    pub(crate) fn durable(&mut self, number: u64) {
         while self.pending.front().is_some_and(|(pending, _)| *pending <= number) {
             self.pending.pop_front();
         }
@@ -105,7 +105,7 @@ impl EntryCache {
     }
 
     /// Drops the entries from an index on.
-    pub fn truncate(&mut self, from: u64) {
+    pub(crate) fn truncate(&mut self, from: u64) {
         while self.entries.back().is_some_and(|entry| entry.log_id.index() >= from) {
             let gone = self.entries.pop_back();
             self.account(0, gone.as_ref().map_or(0, entry_size));
@@ -118,14 +118,14 @@ impl EntryCache {
     }
 
     /// Drops the entries up to an index, which is included.
-    pub fn purge(&mut self, through: u64) {
+    pub(crate) fn purge(&mut self, through: u64) {
         while self.first_index().is_some_and(|first| first <= through) {
             self.drop_oldest();
         }
     }
 
     /// Drops all entries that are not pinned.
-    pub fn evict(&mut self) {
+    pub(crate) fn evict(&mut self) {
         while self.can_drop_oldest() {
             self.drop_oldest();
         }

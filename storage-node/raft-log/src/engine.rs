@@ -84,7 +84,7 @@ pub enum Record {
 }
 
 impl Record {
-    pub fn replica(&self) -> ReplicaId {
+    pub(crate) fn replica(&self) -> ReplicaId {
         match self {
             Self::Append { replica, .. }
             | Self::Vote { replica, .. }
@@ -100,7 +100,7 @@ impl Record {
     ///
     /// A lost commit position is learned again from the leader, and a lost purge is repeated. So
     /// these records are written with the next one that must be synced.
-    pub fn needs_sync(&self) -> bool {
+    pub(crate) fn needs_sync(&self) -> bool {
         match self {
             Self::Append { entries, .. } => !entries.is_empty(),
             Self::Vote { .. } | Self::Truncate { .. } | Self::Replica(_) | Self::Destroy { .. } => true,
@@ -109,7 +109,7 @@ impl Record {
     }
 
     /// The approximate size in a batch.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         match self {
             Self::Append { entries, .. } => entries.iter().map(super::cache::entry_size).sum(),
             Self::Replica(record) => 64 + record.bootstrap.len(),

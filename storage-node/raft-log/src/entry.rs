@@ -50,7 +50,7 @@ pub fn encode_entry(entry: &Entry) -> Bytes {
 }
 
 /// Appends an encoded entry to a buffer.
-pub fn write_entry(entry: &Entry, out: &mut impl BufMut) {
+pub(crate) fn write_entry(entry: &Entry, out: &mut impl BufMut) {
     out.put_u8(FORMAT);
     out.put_u8(match &entry.payload {
         EntryPayload::Blank => BLANK,

@@ -23,10 +23,10 @@ use crate::entry::encode_entry;
 use crate::type_config::{LogId, TypeConfig, Vote};
 
 /// The format of the log: of everything in this file, and of the segments.
-pub const FORMAT: u32 = 1;
-pub const FORMAT_KEY: [u8; 1] = [0];
+pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT_KEY: [u8; 1] = [0];
 /// The key of the last checkpoint of the segments.
-pub const CHECKPOINT_KEY: [u8; 2] = [0, 1];
+pub(crate) const CHECKPOINT_KEY: [u8; 2] = [0, 1];
 
 const ALIVE: u8 = 1;
 const DESTROYING: u8 = 2;
@@ -36,7 +36,7 @@ const OUTDATED: u8 = 4;
 /// The kinds of records of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The record of the replica.
     Replica = 1,
     Vote = 2,
@@ -49,11 +49,11 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds, in the order of their keys.
-    pub const ALL: [Self; 5] = [Self::Replica, Self::Vote, Self::Committed, Self::Purged, Self::Entry];
+    pub(crate) const ALL: [Self; 5] = [Self::Replica, Self::Vote, Self::Committed, Self::Purged, Self::Entry];
 }
 
 /// The key of a replica's record of this kind. For entries, it is the start of their range.
-pub fn replica_key(kind: Kind, replica: ReplicaId) -> [u8; 9] {
+pub(crate) fn replica_key(kind: Kind, replica: ReplicaId) -> [u8; 9] {
     let mut key = [0; 9];
     let mut to = &mut key[..];
     to.put_u8(kind as u8);
@@ -61,7 +61,7 @@ pub fn replica_key(kind: Kind, replica: ReplicaId) -> [u8; 9] {
     key
 }
 
-pub fn entry_key(replica: ReplicaId, index: u64) -> [u8; 17] {
+pub(crate) fn entry_key(replica: ReplicaId, index: u64) -> [u8; 17] {
     let mut key = [0; 17];
     let mut to = &mut key[..];
     to.put_u8(Kind::Entry as u8);
@@ -70,7 +70,7 @@ pub fn entry_key(replica: ReplicaId, index: u64) -> [u8; 17] {
     key
 }
 
-pub fn chunk_key(replica: ReplicaId, index: u64, number: u16) -> [u8; 19] {
+pub(crate) fn chunk_key(replica: ReplicaId, index: u64, number: u16) -> [u8; 19] {
     let mut key = [0; 19];
     let mut to = &mut key[..];
     to.put_slice(&entry_key(replica, index));
@@ -79,23 +79,23 @@ pub fn chunk_key(replica: ReplicaId, index: u64, number: u16) -> [u8; 19] {
 }
 
 /// A key after an entry and its chunks, and before the next entry.
-pub fn entry_end(replica: ReplicaId, index: u64) -> [u8; 19] {
+pub(crate) fn entry_end(replica: ReplicaId, index: u64) -> [u8; 19] {
     chunk_key(replica, index, u16::MAX)
 }
 
 /// A key after all entries of this replica, and before those of the next one.
-pub fn entries_end(replica: ReplicaId) -> [u8; 19] {
+pub(crate) fn entries_end(replica: ReplicaId) -> [u8; 19] {
     entry_end(replica, u64::MAX)
 }
 
 /// The index in the key of an entry of this replica; `None` for any other key.
-pub fn index_of(replica: ReplicaId, key: &[u8]) -> Option<u64> {
+pub(crate) fn index_of(replica: ReplicaId, key: &[u8]) -> Option<u64> {
     let index = key.strip_prefix(&replica_key(Kind::Entry, replica))?;
     index.try_into().ok().map(u64::from_be_bytes)
 }
 
 /// The replica in a key of this kind.
-pub fn replica_of(kind: Kind, key: &[u8]) -> Option<ReplicaId> {
+pub(crate) fn replica_of(kind: Kind, key: &[u8]) -> Option<ReplicaId> {
     let replica = key.strip_prefix(&[kind as u8])?.first_chunk::<8>()?;
     Some(ReplicaId(u64::from_be_bytes(*replica)))
 }
@@ -142,7 +142,7 @@ pub fn lower(record: &Record, sink: &mut impl KeySink) {
     }
 }
 
-pub fn encode_vote(vote: &Vote) -> Bytes {
+pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
     let mut out = BytesMut::with_capacity(17);
     out.put_u64(vote.leader_id.term);
     out.put_u64(vote.leader_id.voted_for);
@@ -162,7 +162,7 @@ pub fn decode_vote(mut bytes: &[u8]) -> Option<Vote> {
 }
 
 /// Encodes a log position.
-pub fn encode_log_id(log_id: &LogId) -> Bytes {
+pub(crate) fn encode_log_id(log_id: &LogId) -> Bytes {
     let mut out = BytesMut::with_capacity(16);
     out.put_u64(**log_id.committed_leader_id());
     out.put_u64(log_id.index());
@@ -177,7 +177,7 @@ pub fn decode_log_id(mut bytes: &[u8]) -> Option<LogId> {
 }
 
 /// Encodes a replica record without the replica's id.
-pub fn encode_replica_record(record: &ReplicaRecord) -> Bytes {
+pub(crate) fn encode_replica_record(record: &ReplicaRecord) -> Bytes {
     let mut out = BytesMut::with_capacity(9 + record.bootstrap.len());
     out.put_u8(match record.state {
         ReplicaState::Alive => ALIVE,

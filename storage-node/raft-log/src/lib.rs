@@ -15,20 +15,20 @@
 //! After a restart, the node continues with all marked replicas.
 
 mod async_runtime;
-pub mod cache;
+mod cache;
 pub mod engine;
 pub mod entry;
 pub mod error;
 pub mod keys;
 pub mod log_store;
 pub mod memory;
-pub mod replica;
+mod replica;
 pub mod rocks;
 pub mod segments;
 pub mod type_config;
 pub mod wal;
 mod watched;
-pub mod writer;
+mod writer;
 
 #[cfg(test)]
 mod crash_tests;

@@ -79,7 +79,7 @@ impl LogStore {
     }
 
     /// The last vote. Does not wait.
-    pub fn vote(&self) -> Option<Vote> {
+    pub(crate) fn vote(&self) -> Option<Vote> {
         self.log.positions().vote
     }
 

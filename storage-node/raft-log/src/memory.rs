@@ -47,18 +47,21 @@ impl MemoryEngine {
     }
 
     /// Blocks all syncs until [`release_syncs`](Self::release_syncs).
-    pub fn hold_syncs(&self) {
+    #[cfg(test)]
+    pub(crate) fn hold_syncs(&self) {
         self.state.lock().held = true;
     }
 
     /// Unblocks syncs.
-    pub fn release_syncs(&self) {
+    #[cfg(test)]
+    pub(crate) fn release_syncs(&self) {
         self.state.lock().held = false;
         self.changed.notify_all();
     }
 
     /// Waits until a sync is blocked.
-    pub fn wait_until_held(&self) {
+    #[cfg(test)]
+    pub(crate) fn wait_until_held(&self) {
         let mut state = self.state.lock();
         while !state.waiting {
             self.changed.wait(&mut state);
@@ -66,7 +69,8 @@ impl MemoryEngine {
     }
 
     /// The number of completed syncs.
-    pub fn syncs(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn syncs(&self) -> u64 {
         self.state.lock().syncs
     }
 }

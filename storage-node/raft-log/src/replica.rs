@@ -45,7 +45,7 @@ struct ReadPlan {
 
 impl ReplicaLog {
     /// Opens the log of a replica and reads its positions.
-    pub fn open(
+    pub(crate) fn open(
         replica: ReplicaId,
         engine: Arc<dyn LogEngine>,
         queue: Arc<WriteQueue>,
@@ -63,12 +63,12 @@ impl ReplicaLog {
         Ok(Self { replica, engine, queue, state: Mutex::new(state) })
     }
 
-    pub fn positions(&self) -> Positions {
+    pub(crate) fn positions(&self) -> Positions {
         self.state.lock().positions
     }
 
     /// Stores a vote. `done` is called when it is durable.
-    pub fn save_vote(&self, vote: Vote, done: SyncCallback) -> Result<(), LogError> {
+    pub(crate) fn save_vote(&self, vote: Vote, done: SyncCallback) -> Result<(), LogError> {
         self.change(|state| {
             let stored = state.positions.vote;
             assert!(stored <= Some(vote), "replica {} replaces its vote {stored:?} by {vote}", self.replica);
@@ -78,7 +78,7 @@ impl ReplicaLog {
     }
 
     /// Stores the commit position, together with the next record that is synced.
-    pub fn save_committed(&self, log_id: Option<LogId>) -> Result<(), LogError> {
+    pub(crate) fn save_committed(&self, log_id: Option<LogId>) -> Result<(), LogError> {
         self.change(|state| {
             state.positions.committed = log_id;
             Ok(Some((Record::Committed { replica: self.replica, log_id }, None)))
@@ -110,7 +110,7 @@ impl ReplicaLog {
     }
 
     /// Removes the entries after a position.
-    pub fn truncate_after(&self, keep: Option<LogId>) -> Result<(), LogError> {
+    pub(crate) fn truncate_after(&self, keep: Option<LogId>) -> Result<(), LogError> {
         self.change(|state| {
             let from = keep.map_or(0, |keep| keep.index() + 1);
             if state.positions.last.is_none_or(|last| last.index() < from) {
@@ -125,7 +125,7 @@ impl ReplicaLog {
     }
 
     /// Removes the entries up to a position, which is included and may be after the last entry.
-    pub fn purge(&self, log_id: LogId) -> Result<(), LogError> {
+    pub(crate) fn purge(&self, log_id: LogId) -> Result<(), LogError> {
         self.change(|state| {
             let through = log_id.index();
             if state.positions.purged.is_some_and(|purged| purged.index() >= through) {
@@ -144,7 +144,7 @@ impl ReplicaLog {
 
     /// The entries in a range of indexes. The result ends early if the entries after the first one
     /// exceed `max_bytes`, but never with `usize::MAX`.
-    pub async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
+    pub(crate) async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         // This only repeats after a truncation, which is rare in Raft.
         loop {
             let plan = self.plan(&range, max_bytes);
@@ -159,12 +159,12 @@ impl ReplicaLog {
     }
 
     /// Drops all cached entries that are also on disk.
-    pub fn evict_cache(&self) {
+    pub(crate) fn evict_cache(&self) {
         self.state.lock().cache.evict();
     }
 
     /// Rejects all further changes, and drops everything in memory.
-    pub fn destroy(&self) {
+    pub(crate) fn destroy(&self) {
         let mut state = self.state.lock();
         state.destroyed = true;
         state.truncations += 1;

@@ -38,7 +38,7 @@ const BACKGROUND_THREADS: i32 = 2;
 
 /// How many of the segments are checkpointed into the database, see `segments`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The seed of the checksums of batches.
     pub secret: u64,
     /// The last segment that is no longer needed.
@@ -80,7 +80,7 @@ impl RocksEngine {
     }
 
     /// The last checkpoint; `None` if there were no segments yet.
-    pub fn checkpoint(&self) -> Result<Option<Checkpoint>, LogError> {
+    pub(crate) fn checkpoint(&self) -> Result<Option<Checkpoint>, LogError> {
         let Some(stored) = self.db.get(CHECKPOINT_KEY).map_err(LogError::Read)? else { return Ok(None) };
         Checkpoint::decode(&stored).map(Some).ok_or(LogError::Checkpoint)
     }
@@ -88,7 +88,11 @@ impl RocksEngine {
     /// Writes records of a segment. With a checkpoint, the segment is no longer needed.
     ///
     /// A crash may leave the records only up to any entry. The segment still has all of them.
-    pub fn store_checkpoint(&self, records: &[Record], settled: Option<Checkpoint>) -> Result<(), LogError> {
+    pub(crate) fn store_checkpoint(
+        &self,
+        records: &[Record],
+        settled: Option<Checkpoint>,
+    ) -> Result<(), LogError> {
         let mut batch = WriteBatch::default();
         for record in records {
             let Record::Append { replica, entries } = record else {
@@ -106,13 +110,13 @@ impl RocksEngine {
     }
 
     /// The size of the live SST files.
-    pub fn file_bytes(&self) -> u64 {
+    pub(crate) fn file_bytes(&self) -> u64 {
         self.db.property_int_value("rocksdb.live-sst-files-size").ok().flatten().unwrap_or(0)
     }
 
     /// Deletes the files that have only purged entries of a replica, up to `last`. Purged entries
     /// in other files are deleted by compaction.
-    pub fn drop_files(&self, replica: ReplicaId, last: LogId) -> Result<(), LogError> {
+    pub(crate) fn drop_files(&self, replica: ReplicaId, last: LogId) -> Result<(), LogError> {
         let from = keys::entry_key(replica, 0);
         let to = keys::entry_end(replica, last.index());
         self.db.delete_file_in_range(&from[..], &to[..]).map_err(LogError::Write)
@@ -154,7 +158,7 @@ impl RocksEngine {
 
 impl Checkpoint {
     /// The checkpoint of a log without segments.
-    pub fn begin() -> Self {
+    pub(crate) fn begin() -> Self {
         Self { secret: random::next_u64(), segment: 0, batch: 0 }
     }
 

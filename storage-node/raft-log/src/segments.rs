@@ -51,7 +51,7 @@ const MIN_BYTES_TO_FREE: u64 = 64 << 20;
 const CHECKPOINT_STEPS_PER_SEGMENT: u64 = 16;
 
 /// Stores the logs of all replicas in segments, memory and a database.
-pub struct Segments {
+pub(crate) struct Segments {
     database: RocksEngine,
     tail: RwLock<Tail>,
     writer: Mutex<Writer>,
@@ -91,7 +91,7 @@ impl Segments {
     /// A batch is synced before the next one is written. So a crash can only leave the last batch
     /// incomplete. It was never acknowledged, and is overwritten. Anything invalid before a later
     /// batch is damage, and an error.
-    pub fn open(path: &Path, buffer_bytes: usize, cipher: Option<&Cipher>) -> Result<Self, LogError> {
+    pub(crate) fn open(path: &Path, buffer_bytes: usize, cipher: Option<&Cipher>) -> Result<Self, LogError> {
         let segment_bytes = (buffer_bytes / SEGMENTS_PER_BUFFER).next_multiple_of(BLOCK_BYTES);
         let database = RocksEngine::open(path, DATABASE_BUFFER_BYTES, cipher)?;
         let (mut files, numbers) = Files::open(path.join(FOLDER), segment_bytes as u64)?;

@@ -38,7 +38,7 @@ pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// A log entry.
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 /// The payload of an entry.
-pub type Payload = openraft::EntryPayload<EntryData, Membership>;
+pub(crate) type Payload = openraft::EntryPayload<EntryData, Membership>;
 /// The replicas of a group, in one configuration, or in two during a joint change.
 pub type Membership = openraft::Membership<u64, ReplicaLocation>;
 /// A membership and the id of its entry.

@@ -23,7 +23,7 @@ use super::error::LogError;
 pub mod damage;
 
 /// Checks all write-ahead files of a closed database, and cuts a torn record off the last one.
-pub fn check_and_cut(folder: &Path, cipher: Option<&Cipher>) -> Result<(), LogError> {
+pub(crate) fn check_and_cut(folder: &Path, cipher: Option<&Cipher>) -> Result<(), LogError> {
     let prefix = if cipher.is_some() { PREFIX_BYTES as u64 } else { 0 };
     let files = write_ahead_files(folder)?;
     let count = files.len();
@@ -47,7 +47,7 @@ pub fn check_and_cut(folder: &Path, cipher: Option<&Cipher>) -> Result<(), LogEr
 }
 
 /// The write-ahead files of a database, oldest first.
-pub fn write_ahead_files(folder: &Path) -> Result<Vec<PathBuf>, LogError> {
+pub(crate) fn write_ahead_files(folder: &Path) -> Result<Vec<PathBuf>, LogError> {
     let failed = |source| LogError::File { path: folder.to_owned(), source };
     let mut files = Vec::new();
     for item in fs::read_dir(folder).map_err(failed)? {

@@ -38,7 +38,7 @@ const BATCH_BYTES: usize = 8 << 20;
 const MAX_UNAWAITED_RECORDS: usize = 1024;
 
 /// Called when a record is durable.
-pub type SyncCallback = Box<dyn FnOnce() + Send>;
+pub(crate) type SyncCallback = Box<dyn FnOnce() + Send>;
 type PendingRecords = Vec<(Record, Option<SyncCallback>)>;
 
 /// The queue of the writer.
@@ -46,7 +46,7 @@ type PendingRecords = Vec<(Record, Option<SyncCallback>)>;
 /// Its size is limited where client writes are admitted, not here: a Raft record that is rejected
 /// for lack of space would stop its group.
 #[derive(Default)]
-pub struct WriteQueue {
+pub(crate) struct WriteQueue {
     state: Mutex<QueueState>,
     filled: Condvar,
     /// The same as `filled`, for a writer that is a task.
@@ -63,7 +63,7 @@ struct QueueState {
 
 impl WriteQueue {
     /// Adds a record to the queue. `done` is called on the writer's thread and must not block.
-    pub fn push(&self, record: Record, done: Option<SyncCallback>) -> Result<(), LogError> {
+    pub(crate) fn push(&self, record: Record, done: Option<SyncCallback>) -> Result<(), LogError> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(LogError::Closed);
@@ -81,7 +81,7 @@ impl WriteQueue {
     }
 
     /// Accepts no more records. Queued ones are still written.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state.lock().closed = true;
         self.filled.notify_one();
         self.filled_async.notify_one();
@@ -127,7 +127,7 @@ pub struct LogMetrics {
 
 impl LogMetrics {
     /// The number of syncs.
-    pub fn fsyncs(&self) -> u64 {
+    pub(crate) fn fsyncs(&self) -> u64 {
         self.fsync_seconds.count()
     }
 
@@ -143,12 +143,12 @@ impl LogMetrics {
 
     /// The number of batches taken from the queue. A batch that need not be synced is written with
     /// a later one, so there are at least as many batches as syncs.
-    pub fn batches(&self) -> u64 {
+    pub(crate) fn batches(&self) -> u64 {
         self.batches.load(Ordering::Relaxed)
     }
 
     /// The number of records taken from the queue.
-    pub fn records(&self) -> u64 {
+    pub(crate) fn records(&self) -> u64 {
         self.records.load(Ordering::Relaxed)
     }
 
@@ -160,7 +160,7 @@ impl LogMetrics {
 
 /// Starts the writer. It ends when the queue is closed and all records are written. `after_batch`
 /// runs on its thread after each batch.
-pub fn start(
+pub(crate) fn start(
     queue: Arc<WriteQueue>,
     engine: Arc<dyn LogEngine>,
     metrics: Arc<LogMetrics>,
@@ -183,10 +183,10 @@ pub fn start(
 
 /// The latency of a simulated disk. It is called twice for each batch: before the data is written,
 /// and before the callers are notified. A crash may happen during either delay.
-pub type Pause = Box<dyn FnMut() -> Duration + Send>;
+pub(crate) type Pause = Box<dyn FnMut() -> Duration + Send>;
 
 /// Starts the writer as a task, for simulations.
-pub fn start_task(
+pub(crate) fn start_task(
     queue: Arc<WriteQueue>,
     engine: Arc<dyn LogEngine>,
     metrics: Arc<LogMetrics>,

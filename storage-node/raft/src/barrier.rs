@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// Runs one check at a time and shares its result among all waiting reads.
-pub struct SharedBarrier<E> {
+pub(crate) struct SharedBarrier<E> {
     state: Arc<Mutex<State<E>>>,
 }
 
@@ -24,7 +24,7 @@ impl<E> Default for SharedBarrier<E> {
 
 impl<E: Clone + Send + 'static> SharedBarrier<E> {
     /// Waits for a check that starts after this call. None: the check did not finish.
-    pub async fn pass<F>(&self, check: impl Fn() -> F + Send + 'static) -> Option<Result<(), E>>
+    pub(crate) async fn pass<F>(&self, check: impl Fn() -> F + Send + 'static) -> Option<Result<(), E>>
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
     {

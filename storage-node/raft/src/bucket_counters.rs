@@ -30,7 +30,7 @@ struct Counter {
 
 impl BucketCounters {
     /// Counts an operation that has written or read this many bytes.
-    pub fn count(&self, owned: &Descriptor, kind: &OperationKind, bytes: usize) {
+    pub(crate) fn count(&self, owned: &Descriptor, kind: &OperationKind, bytes: usize) {
         if let OperationKind::Batch(batch) = kind {
             let each = bytes / batch.operations.len().max(1);
             let inner = batch.operations.iter().filter_map(|operation| operation.operation.as_ref());

@@ -61,7 +61,7 @@ pub struct Subscription {
 
 impl Feed {
     /// Publishes the changes of applied entries and the partition's new revision. Never waits.
-    pub fn publish(&self, fresh: Vec<FeedChanges>, counter: u64) {
+    pub(crate) fn publish(&self, fresh: Vec<FeedChanges>, counter: u64) {
         let mut inbox = self.inbox.lock();
         inbox.counter = counter;
         if !inbox.has_subscribers {
@@ -87,7 +87,7 @@ impl Feed {
     /// Marks changes up to this revision as missing in all queues: a snapshot was installed, another
     /// partition was merged into this one, or history has just been enabled. Watches that have not sent
     /// them yet read them from history, or learn that they are not available.
-    pub fn mark_incomplete(&self, counter: u64) {
+    pub(crate) fn mark_incomplete(&self, counter: u64) {
         let mut index = self.index.lock();
         index.complete_since = counter;
         // Immediately, not with the next dispatch: the new ownership is published before that.
@@ -100,7 +100,7 @@ impl Feed {
     }
 
     /// Closes the feed. There will be no more changes.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.arrived.notify_one();
         self.index.lock().queues().for_each(|queue| queue.wake());

@@ -25,7 +25,7 @@ pub use self::hold::WriteHold;
 use self::leadership::{Leadership, confirm};
 pub use self::maintenance::HistoryLimits;
 use self::retention::{Retention, RetentionLimits};
-pub use self::start::{StartError, StartOptions};
+pub(crate) use self::start::{StartError, StartOptions};
 use peer_network::endpoint::Endpoint;
 use peer_network::peers::Peers;
 use raft_log::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig};
@@ -52,7 +52,7 @@ mod retention;
 mod start;
 
 /// The handle of a running replica.
-pub type RaftHandle = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type RaftHandle = openraft::Raft<TypeConfig, StateMachine>;
 
 /// A leader counts as confirmed for this part of the quorum timeout after the last quorum acknowledgement.
 const LEADER_CONFIRMATION_FACTOR: f64 = 0.8;
@@ -149,12 +149,13 @@ pub struct Group {
 
 impl Group {
     /// The interface for messages from peers.
-    pub fn endpoint(&self) -> Arc<dyn Endpoint> {
+    pub(crate) fn endpoint(&self) -> Arc<dyn Endpoint> {
         Arc::clone(&self.endpoint)
     }
 
     /// For tests that keep Raft busy.
-    pub fn raft(&self) -> &RaftHandle {
+    #[cfg(test)]
+    pub(crate) fn raft(&self) -> &RaftHandle {
         &self.raft
     }
 
@@ -187,7 +188,7 @@ impl Group {
     }
 
     /// Whether the group is initialized, as far as this replica knows.
-    pub fn is_initialized(&self) -> bool {
+    pub(crate) fn is_initialized(&self) -> bool {
         let metrics = self.raft.server_metrics();
         metrics.borrow_watched().membership_config.voter_ids().next().is_some()
     }
@@ -424,14 +425,14 @@ impl Group {
     }
 
     /// The group's position in a pinned state. It becomes a flush point once that state is flushed.
-    pub fn flush_point(&self, pinned: &Arc<dyn PinnedState>) -> std::io::Result<FlushPoint> {
+    pub(crate) fn flush_point(&self, pinned: &Arc<dyn PinnedState>) -> std::io::Result<FlushPoint> {
         let meta: SnapshotMeta = meta_of(self.group, |key| pinned.get(key))?;
         Ok(FlushPoint { meta, pinned: Arc::clone(pinned) })
     }
 
     /// Records a flush point. Then purges the log up to there, except for entries that followers
     /// may need. `spare` is this group's share of the space that may still be written to the disk.
-    pub async fn record_flush(&self, flushed: FlushPoint, spare: u64) {
+    pub(crate) async fn record_flush(&self, flushed: FlushPoint, spare: u64) {
         simulation::check(|| self.assert_is_on_disk(&flushed));
         let entry = flushed.meta.last_log_id.map_or(0, |id| id.index());
         let snapshot_bytes = self.engine.approximate_bytes(&self.applied.ranges());
@@ -479,7 +480,7 @@ impl Group {
     }
 
     /// Stops the replica. Its data stays on disk.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.proposals.close();
         self.applied.health().stopping.cancel();
         if let Err(error) = self.raft.shutdown().await {

@@ -14,7 +14,7 @@ use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, PartitionState, Progress};
 
 #[derive(Debug)]
-pub enum GroupState {
+pub(crate) enum GroupState {
     /// A partition of a table.
     Partition(Box<PartitionState>),
     /// The meta group, which has id 0.
@@ -23,7 +23,7 @@ pub enum GroupState {
 
 /// The state of the meta group and its progress.
 #[derive(Debug)]
-pub struct MetaGroupState {
+pub(crate) struct MetaGroupState {
     /// The records.
     pub state: MetaState,
     progress: Progress,
@@ -33,7 +33,7 @@ pub struct MetaGroupState {
 
 /// The initial state of a replica that has no records yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Bootstrap {
+pub(crate) enum Bootstrap {
     /// A partition that owns these buckets.
     Partition(Descriptor),
     /// The meta group, empty.
@@ -42,7 +42,7 @@ pub enum Bootstrap {
 
 impl Bootstrap {
     /// Encodes it for the replica's record in the log.
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         match self {
             Self::Partition(descriptor) => descriptor.encode(),
             Self::Meta => Bytes::new(),
@@ -50,7 +50,7 @@ impl Bootstrap {
     }
 
     /// Decodes the result of [`Bootstrap::encode`].
-    pub fn decode(group: PartitionId, bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn decode(group: PartitionId, bytes: &[u8]) -> Result<Self, String> {
         if group == PartitionId::META {
             Ok(Self::Meta)
         } else {
@@ -61,7 +61,11 @@ impl Bootstrap {
 
 impl GroupState {
     /// Loads the state from its records.
-    pub fn load(group: PartitionId, bootstrap: &Bootstrap, state: &dyn StateView) -> StateResult<Self> {
+    pub(crate) fn load(
+        group: PartitionId,
+        bootstrap: &Bootstrap,
+        state: &dyn StateView,
+    ) -> StateResult<Self> {
         Ok(match bootstrap {
             Bootstrap::Partition(descriptor) => {
                 Self::Partition(Box::new(PartitionState::load(group, *descriptor, state)?))
@@ -71,7 +75,7 @@ impl GroupState {
     }
 
     /// The applied position and the clock.
-    pub fn progress(&self) -> &Progress {
+    pub(crate) fn progress(&self) -> &Progress {
         match self {
             Self::Partition(partition) => &partition.progress,
             Self::Meta(meta) => &meta.progress,
@@ -79,7 +83,7 @@ impl GroupState {
     }
 
     /// Applies one entry. Entries of Raft itself have no commands.
-    pub fn apply(
+    pub(crate) fn apply(
         &mut self,
         position: LogPosition,
         commands: Option<Bytes>,
@@ -106,7 +110,7 @@ impl GroupState {
     }
 
     /// The approximate size of the changes that are not written yet.
-    pub fn pending_bytes(&self) -> usize {
+    pub(crate) fn pending_bytes(&self) -> usize {
         match self {
             Self::Partition(partition) => partition.pending_bytes(),
             Self::Meta(meta) => meta.pending.bytes(),
@@ -114,7 +118,7 @@ impl GroupState {
     }
 
     /// Takes all changes since the last call, including the progress record.
-    pub fn take_changes(&mut self) -> Changes {
+    pub(crate) fn take_changes(&mut self) -> Changes {
         match self {
             Self::Partition(partition) => partition.take_changes(),
             Self::Meta(meta) => meta.take_changes(),
@@ -122,7 +126,7 @@ impl GroupState {
     }
 
     /// Takes the changes since the last call that go to the change feed.
-    pub fn take_feed_changes(&mut self) -> Vec<FeedChanges> {
+    pub(crate) fn take_feed_changes(&mut self) -> Vec<FeedChanges> {
         match self {
             Self::Partition(partition) => partition.take_feed_changes(),
             Self::Meta(_) => Vec::new(),
@@ -131,7 +135,7 @@ impl GroupState {
 
     /// Whether the change feed must restart, because earlier changes are missing from it. Resets
     /// the flag.
-    pub fn take_feed_reset(&mut self) -> bool {
+    pub(crate) fn take_feed_reset(&mut self) -> bool {
         match self {
             Self::Partition(partition) => partition.take_feed_reset(),
             Self::Meta(_) => false,
@@ -139,7 +143,7 @@ impl GroupState {
     }
 
     /// Takes the partitions that were split off since the last call.
-    pub fn take_split_children(&mut self) -> Vec<SplitChild> {
+    pub(crate) fn take_split_children(&mut self) -> Vec<SplitChild> {
         match self {
             Self::Partition(partition) => partition.take_split_children(),
             Self::Meta(_) => Vec::new(),
@@ -147,7 +151,7 @@ impl GroupState {
     }
 
     /// Whether partitions were split off since the last call.
-    pub fn has_split_children(&self) -> bool {
+    pub(crate) fn has_split_children(&self) -> bool {
         match self {
             Self::Partition(partition) => partition.has_split_children(),
             Self::Meta(_) => false,
@@ -155,7 +159,7 @@ impl GroupState {
     }
 
     /// The table, buckets and epoch of the partition. None for the meta group.
-    pub fn descriptor(&self) -> Option<Descriptor> {
+    pub(crate) fn descriptor(&self) -> Option<Descriptor> {
         match self {
             Self::Partition(partition) => Some(partition.descriptor),
             Self::Meta(_) => None,
@@ -163,7 +167,7 @@ impl GroupState {
     }
 
     /// The key ranges of the group: its records and its data.
-    pub fn ranges(&self, group: PartitionId) -> Vec<KeyRange> {
+    pub(crate) fn ranges(&self, group: PartitionId) -> Vec<KeyRange> {
         ranges_of(group, self.descriptor().as_ref())
     }
 }
@@ -175,7 +179,7 @@ pub fn ranges_of(group: PartitionId, owned: Option<&Descriptor>) -> Vec<KeyRange
 }
 
 /// All key ranges that a group can ever own. Merges can give a partition all buckets of its table.
-pub fn max_ranges(group: PartitionId, owned: Option<Descriptor>) -> Vec<KeyRange> {
+pub(crate) fn max_ranges(group: PartitionId, owned: Option<Descriptor>) -> Vec<KeyRange> {
     let buckets = BucketRange { first: Bucket(0), last: Bucket(u16::MAX) };
     ranges_of(group, owned.map(|owned| Descriptor { buckets, ..owned }).as_ref())
 }
@@ -234,7 +238,7 @@ impl MetaGroupState {
     }
 
     /// Whether the state changed since the last call. Resets the flag.
-    pub fn take_changed(&mut self) -> bool {
+    pub(crate) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
     }
 

@@ -32,7 +32,8 @@ pub use self::copies::{RepairError, StateCopy};
 use self::damaged::StoppedReplica;
 pub use self::damaged::{DamagedReplica, StopCause, mark_all_damaged};
 use self::split::InitialState;
-pub use self::split::{SplitChildren, descriptor_in};
+pub(crate) use self::split::SplitChildren;
+pub use self::split::descriptor_in;
 use meta::MapCache;
 use peer_network::endpoint::{Endpoint, Replicas};
 use peer_network::peers::Peers;
@@ -71,7 +72,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Read-locked while a replica gets buckets that no other one on this node had. A repair locks it for
 /// writing, because it changes keys that no running replica owns.
-pub type Ownership = Arc<tokio::sync::RwLock<()>>;
+pub(crate) type Ownership = Arc<tokio::sync::RwLock<()>>;
 
 /// The dependencies of [`Groups`].
 pub struct Parts {

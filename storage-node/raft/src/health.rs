@@ -32,7 +32,7 @@ pub enum Health {
 #[derive(Debug, Clone)]
 pub struct PinnedEntry {
     /// The id in the command.
-    pub id: u64,
+    pub(crate) id: u64,
     pub state: Arc<dyn PinnedState>,
     /// What the partition owned. None for the meta group.
     pub owned: Option<Descriptor>,

@@ -5,7 +5,7 @@
 //! [`groups`] creates and destroys replicas according to the partition map. [`timers`] starts their
 //! heartbeats and elections. The crate `raft-log` stores their entries, and `peer-network` connects them.
 
-pub mod barrier;
+mod barrier;
 mod bucket_counters;
 pub mod feed;
 pub mod group;
@@ -18,7 +18,7 @@ pub mod raft_state_machine;
 pub mod signal;
 pub mod testing;
 pub mod timers;
-pub mod waiters;
+mod waiters;
 
 #[cfg(test)]
 mod tests;

@@ -34,7 +34,7 @@ const NEEDS_SNAPSHOT: &str =
 
 /// Rejects snapshots with keys of other groups. As long as the replica is empty, it also rejects
 /// entries and snapshots from before the partition's last split or merge.
-pub struct MinLogIndex {
+pub(crate) struct MinLogIndex {
     group: PartitionId,
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
@@ -44,14 +44,14 @@ pub struct MinLogIndex {
 
 impl MinLogIndex {
     /// Creates the checks for a replica with this applied state.
-    pub fn new(group: PartitionId, engine: Arc<dyn StateEngine>, applied: Arc<AppliedState>) -> Self {
+    pub(crate) fn new(group: PartitionId, engine: Arc<dyn StateEngine>, applied: Arc<AppliedState>) -> Self {
         let index = AtomicU64::new(applied.descriptor().map_or(0, |owned| owned.reshaped_at));
         Self { group, engine, applied, index }
     }
 
     /// Passes a stream of appends to an endpoint. The stream ends at the first rejected append, and
     /// its sender opens another.
-    pub fn append_stream(
+    pub(crate) fn append_stream(
         self: &Arc<Self>,
         endpoint: &impl Endpoint,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
@@ -70,7 +70,7 @@ impl MinLogIndex {
     }
 
     /// Rejects entries from before the last split or merge.
-    pub fn check_entries(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
+    pub(crate) fn check_entries(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
         match request.entries.first().is_some_and(|first| self.rejects(Some(first.log_id.index()))) {
             true => Err(NEEDS_SNAPSHOT.to_owned()),
             false => Ok(()),
@@ -78,7 +78,11 @@ impl MinLogIndex {
     }
 
     /// Rejects a snapshot from before the last split or merge, or with keys of other groups.
-    pub async fn check_snapshot(&self, meta: &SnapshotMeta, files: &SnapshotFiles) -> Result<(), String> {
+    pub(crate) async fn check_snapshot(
+        &self,
+        meta: &SnapshotMeta,
+        files: &SnapshotFiles,
+    ) -> Result<(), String> {
         let last = meta.last_log_id.as_ref().map(LogId::index);
         // The snapshot may end exactly at the split or merge.
         if self.rejects(last.map(|last| last + 1)) {

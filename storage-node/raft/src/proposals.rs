@@ -41,8 +41,8 @@ mod proposer;
 mod turns;
 mod waits;
 
-pub use evaluation::EvaluationDriver;
-pub use proposer::Proposer;
+pub(crate) use evaluation::EvaluationDriver;
+pub(crate) use proposer::Proposer;
 
 /// Without a majority, an entry stays in flight. Commands that wait behind it for this long are rejected: their
 /// clients have given up, and they occupy memory that writes to other partitions need.
@@ -56,7 +56,7 @@ const RETRY_AGE_MARGIN: Duration = Duration::from_secs(2);
 
 /// Why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum ProposeError {
+pub(crate) enum ProposeError {
     /// The command was not proposed: this replica is not the leader. Contains the leader, if known.
     #[error("this replica is not the leader")]
     NotLeader(Option<ReplicaLocation>),
@@ -147,7 +147,7 @@ struct Backlog {
 
 /// The queued commands of a group.
 #[derive(Default)]
-pub struct Proposals {
+pub(crate) struct Proposals {
     queue: Mutex<Queue>,
     /// Commands have arrived, or a hold has changed.
     arrived: Notify,
@@ -185,7 +185,7 @@ impl Queue {
 
 /// Keeps new commands in the queue until its deadline, until it is dropped, or until another hold
 /// replaces it.
-pub struct QueueHold {
+pub(crate) struct QueueHold {
     proposals: Arc<Proposals>,
     number: u64,
 }
@@ -193,7 +193,7 @@ pub struct QueueHold {
 impl QueueHold {
     /// Waits until the entries that were proposed before the hold have their results. A successful
     /// entry is applied by then.
-    pub async fn entries_completed(&self) {
+    pub(crate) async fn entries_completed(&self) {
         loop {
             let completed = self.proposals.completed.notified();
             if self.proposals.queue.lock().in_flight == 0 {
@@ -204,7 +204,7 @@ impl QueueHold {
     }
 
     /// Whether no command has left the queue since the hold began.
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         let hold = self.proposals.queue.lock().hold;
         hold.is_some_and(|(number, until)| number == self.number && clock::now() < until)
     }
@@ -230,7 +230,7 @@ fn user_of(proposal: &Proposal) -> Option<UserId> {
 
 impl Proposals {
     /// Queues a command behind all earlier ones. It may be applied although the receiver is dropped.
-    pub fn push(
+    pub(crate) fn push(
         &self,
         proposal: Proposal,
         reservation: Option<Arc<Reservation>>,
@@ -241,7 +241,7 @@ impl Proposals {
 
     /// The same for a write that must not leave the queue before its prefetch is complete. The writes that arrive
     /// together so wait for the disk at the same time, and not one after another in their evaluation.
-    pub fn push_with_prefetch(
+    pub(crate) fn push_with_prefetch(
         self: &Arc<Self>,
         proposal: Proposal,
         reservation: Option<Arc<Reservation>>,
@@ -302,7 +302,7 @@ impl Proposals {
     }
 
     /// Keeps commands in the queue from now on.
-    pub fn hold(self: &Arc<Self>, until: Instant) -> QueueHold {
+    pub(crate) fn hold(self: &Arc<Self>, until: Instant) -> QueueHold {
         let mut queue = self.queue.lock();
         queue.last_hold += 1;
         let number = queue.last_hold;
@@ -314,7 +314,7 @@ impl Proposals {
     }
 
     /// Rejects all queued and future commands.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         {
             let mut queue = self.queue.lock();
             (queue.closed, queue.hold) = (true, None);

@@ -25,7 +25,7 @@ use state_machine::partition::{CommandResult, Descriptor, Progress};
 
 use crate::group_state::{Bootstrap, GroupState, ranges_of};
 
-pub use self::applied_state::AppliedState;
+pub(crate) use self::applied_state::AppliedState;
 use peer_network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource, export};
 use peer_network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use raft_log::entry::without_commands;
@@ -56,7 +56,7 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFil
 
 /// The position up to which a group's state is flushed.
 #[derive(Debug, Clone)]
-pub struct FlushPoint {
+pub(crate) struct FlushPoint {
     /// The last applied entry and the membership at that position.
     pub meta: SnapshotMeta,
     /// The state at that position.
@@ -64,7 +64,7 @@ pub struct FlushPoint {
 }
 
 /// The state machine of a group.
-pub struct StateMachine {
+pub(crate) struct StateMachine {
     group: PartitionId,
     bootstrap: Bootstrap,
     engine: Arc<dyn StateEngine>,
@@ -90,7 +90,11 @@ type PendingResponse = (ApplyResponder<TypeConfig>, Vec<CommandResult>);
 
 impl StateMachine {
     /// Loads the written state of a group.
-    pub fn load(group: PartitionId, bootstrap: Bootstrap, engine: Arc<dyn StateEngine>) -> StateResult<Self> {
+    pub(crate) fn load(
+        group: PartitionId,
+        bootstrap: Bootstrap,
+        engine: Arc<dyn StateEngine>,
+    ) -> StateResult<Self> {
         let mut state = GroupState::load(group, &bootstrap, &*engine)?;
         let membership = read_membership(group, &*engine)?;
         let applied = Arc::new(AppliedState::new());
@@ -117,38 +121,38 @@ impl StateMachine {
     }
 
     /// Sets the receiver of partitions that are split off. It gets them once they are written.
-    pub fn set_split_children(&mut self, seeds: Arc<SplitChildren>) {
+    pub(crate) fn set_split_children(&mut self, seeds: Arc<SplitChildren>) {
         self.split_children = Some(seeds);
     }
 
     /// Sets the lock that a snapshot needs, because it can add buckets.
-    pub fn set_ownership(&mut self, ownership: Ownership) {
+    pub(crate) fn set_ownership(&mut self, ownership: Ownership) {
         self.ownership = ownership;
     }
 
     /// Sets the log that has the commands of the entries from Raft.
-    pub fn set_log(&mut self, log: LogStore) {
+    pub(crate) fn set_log(&mut self, log: LogStore) {
         self.log = Some(log);
     }
 
     /// Shares the limits of the node, and counts the applied entries.
-    pub fn set_load(&mut self, load: Arc<Load>, entries_applied: Counter) {
+    pub(crate) fn set_load(&mut self, load: Arc<Load>, entries_applied: Counter) {
         self.load = load;
         self.entries_applied = entries_applied;
     }
 
     /// The applied state, for the rest of the node.
-    pub fn applied(&self) -> Arc<AppliedState> {
+    pub(crate) fn applied(&self) -> Arc<AppliedState> {
         Arc::clone(&self.applied)
     }
 
     /// The node's log collector stores the flush point here before it triggers a snapshot.
-    pub fn flushed(&self) -> Arc<Mutex<Option<FlushPoint>>> {
+    pub(crate) fn flushed(&self) -> Arc<Mutex<Option<FlushPoint>>> {
         Arc::clone(&self.flushed)
     }
 
     /// A flag that must be set when the replica has started.
-    pub fn started(&self) -> Arc<AtomicBool> {
+    pub(crate) fn started(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.started)
     }
 
@@ -462,7 +466,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Builds snapshots from flush points.
-pub struct Builder {
+pub(crate) struct Builder {
     group: PartitionId,
     bootstrap: Bootstrap,
     engine: Arc<dyn StateEngine>,
@@ -494,7 +498,7 @@ fn commands_of(entry: &Entry) -> Option<&Bytes> {
 }
 
 /// The last entry and the membership of a group, by its records in some state.
-pub fn meta_of(
+pub(crate) fn meta_of(
     group: PartitionId,
     get: impl Fn(&[u8]) -> StateResult<Option<Bytes>>,
 ) -> Result<SnapshotMeta, io::Error> {

@@ -18,7 +18,7 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 pub const HISTORY_LIMITS: HistoryLimits = HistoryLimits { unsaved_bytes: 0, implicit_bytes: u64::MAX };
 
 /// The timeout of a step. In real time, it only ends hangs.
-pub fn step_timeout() -> Duration {
+pub(crate) fn step_timeout() -> Duration {
     if simulated::is_active() { DEADLINE } else { Duration::from_mins(4) }
 }
 

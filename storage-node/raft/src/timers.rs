@@ -13,10 +13,10 @@
 //! from acknowledged messages.
 
 mod budget;
-pub mod endpoint;
-pub mod lag;
+pub(crate) mod endpoint;
+pub(crate) mod lag;
 mod policy;
-pub mod ticker;
+pub(crate) mod ticker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -60,7 +60,7 @@ impl Waiters {
     }
 
     /// Those of the keys for which a request waits, with the number of such requests.
-    pub fn awaited<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<(Bytes, u64)> {
+    pub(crate) fn awaited<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<(Bytes, u64)> {
         let queues = self.0.lock();
         if queues.by_key.is_empty() {
             return Vec::new();

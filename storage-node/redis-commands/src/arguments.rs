@@ -23,7 +23,7 @@ pub fn rest(words: &[Bytes], index: usize) -> &[Bytes] {
 }
 
 /// The words from an index on, in pairs.
-pub fn pairs(words: &[Bytes], index: usize) -> Result<&[[Bytes; 2]]> {
+pub(crate) fn pairs(words: &[Bytes], index: usize) -> Result<&[[Bytes; 2]]> {
     match rest(words, index).as_chunks() {
         (pairs, []) => Ok(pairs),
         _ => Err(Error::arity(&String::from_utf8_lossy(word(words, 0)).to_lowercase())),
@@ -52,18 +52,18 @@ pub fn integer(word: &[u8]) -> Result<i64> {
 }
 
 /// Parses an integer that is at least `min`, with one error message for all invalid words.
-pub fn at_least(word: &[u8], min: u64, message: &str) -> Result<u64> {
+pub(crate) fn at_least(word: &[u8], min: u64, message: &str) -> Result<u64> {
     let number = parse_integer(word).and_then(|number| u64::try_from(number).ok());
     number.filter(|number| *number >= min).ok_or_else(|| Error::new(message))
 }
 
 /// Parses the count of a pop.
-pub fn non_negative(word: &[u8]) -> Result<u64> {
+pub(crate) fn non_negative(word: &[u8]) -> Result<u64> {
     at_least(word, 0, "value is out of range, must be positive")
 }
 
 /// Parses an integer whose negation is one too.
-pub fn negatable(word: &[u8]) -> Result<i64> {
+pub(crate) fn negatable(word: &[u8]) -> Result<i64> {
     match integer(word)? {
         i64::MIN => {
             Err(Error::new(format!("value is out of range, value must between -{0} and {0}", i64::MAX)))
@@ -73,7 +73,7 @@ pub fn negatable(word: &[u8]) -> Result<i64> {
 }
 
 /// Parses a floating-point number. NaN is rejected, and so are numbers that are too large or too small.
-pub fn parse_float(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_float(text: &[u8]) -> Option<f64> {
     let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     let mut mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
     let is_out_of_range =
@@ -82,12 +82,12 @@ pub fn parse_float(text: &[u8]) -> Option<f64> {
 }
 
 /// Parses a word as a floating-point number.
-pub fn float(word: &[u8]) -> Result<f64> {
+pub(crate) fn float(word: &[u8]) -> Result<f64> {
     parse_float(word).ok_or_else(|| Error::new("value is not a valid float"))
 }
 
 /// Parses the timeout of a blocking command, in seconds.
-pub fn timeout_in_seconds(word: &[u8]) -> Result<Option<Duration>> {
+pub(crate) fn timeout_in_seconds(word: &[u8]) -> Result<Option<Duration>> {
     let seconds = parse_float(word).ok_or_else(|| Error::new("timeout is not a float or out of range"))?;
     match (seconds * 1000.0).ceil() {
         ms if ms < 0.0 => Err(Error::new("timeout is negative")),
@@ -97,17 +97,17 @@ pub fn timeout_in_seconds(word: &[u8]) -> Result<Option<Duration>> {
 }
 
 /// The timeout of a command that has it as its last word.
-pub fn last_as_timeout(words: &[Bytes]) -> Result<Option<Duration>> {
+pub(crate) fn last_as_timeout(words: &[Bytes]) -> Result<Option<Duration>> {
     timeout_in_seconds(words.last().unwrap_or(&EMPTY))
 }
 
 /// The timeout of a command that has it as its second word.
-pub fn first_as_timeout(words: &[Bytes]) -> Result<Option<Duration>> {
+pub(crate) fn first_as_timeout(words: &[Bytes]) -> Result<Option<Duration>> {
     timeout_in_seconds(word(words, 1))
 }
 
 /// The ranks from `start` to `stop`, both included, among `length` elements. Negative ones count from the end.
-pub fn rank_range(start: i64, stop: i64, length: u64) -> Range<u64> {
+pub(crate) fn rank_range(start: i64, stop: i64, length: u64) -> Range<u64> {
     let absolute = |rank: i64| i128::from(rank) + if rank < 0 { i128::from(length) } else { 0 };
     let clamped = |rank: i128| rank.clamp(0, length.into()) as u64;
     let start = clamped(absolute(start));

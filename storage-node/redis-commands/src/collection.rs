@@ -14,9 +14,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-pub use self::tree::Tree;
+pub(crate) use self::tree::Tree;
 use crate::store::ELEMENT_OVERHEAD_BYTES;
-pub use crate::tree_node::Entry;
+pub(crate) use crate::tree_node::Entry;
 use crate::tree_node::TreeNode;
 pub(crate) use crate::tree_node::{put_block, take_block};
 use crate::tree_nodes::TreeNodes;
@@ -40,7 +40,7 @@ pub struct Header {
 }
 
 /// A collection that a command reads or changes. Changes are in memory until [`Collection::save`].
-pub struct Collection {
+pub(crate) struct Collection {
     kind: Kind,
     /// The expiry time in milliseconds since 1970; 0: none.
     pub expires_at_ms: u64,
@@ -65,7 +65,7 @@ impl Header {
 
 impl Collection {
     /// Opens the collection of a key, which must have this type. It is empty if the key does not exist.
-    pub fn open(context: &mut Context<'_>, key: &Bytes, kind: Kind) -> Result<Self> {
+    pub(crate) fn open(context: &mut Context<'_>, key: &Bytes, kind: Kind) -> Result<Self> {
         if let Some(open) = Self::borrow_open(context, key) {
             return if open.kind == kind { Ok(open) } else { Err(Error::wrong_type()) };
         }
@@ -90,7 +90,7 @@ impl Collection {
     }
 
     /// An empty collection. When it is saved, it replaces any value of the key.
-    pub fn new(context: &Context<'_>, key: &Bytes, kind: Kind) -> Self {
+    pub(crate) fn new(context: &Context<'_>, key: &Bytes, kind: Kind) -> Self {
         let expires_at_ms = context.default_expiry_ms();
         let tree_nodes = TreeNodes::new(key, 0);
         Self {
@@ -105,7 +105,7 @@ impl Collection {
     }
 
     /// The collection in an item that is not a string.
-    pub fn of_item(context: &mut Context<'_>, key: &Bytes, item: Item) -> Result<Self> {
+    pub(crate) fn of_item(context: &mut Context<'_>, key: &Bytes, item: Item) -> Result<Self> {
         let decode = || {
             let tree_nodes = TreeNodes::new(key, Header::of(&item.value)?.tree_node_count);
             let mut rest = item.value.slice(HEADER_BYTES..);
@@ -132,26 +132,26 @@ impl Collection {
         Ok(collection)
     }
 
-    pub fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> Kind {
         self.kind
     }
 
     /// Whether the key existed when the collection was opened.
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.exists
     }
 
     /// The number of elements: the entries of the first tree.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.roots.first().map_or(0, TreeNode::len)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// One of the trees, by its number from 0 on.
-    pub fn tree<'t, 'c>(&'t mut self, context: &'t mut Context<'c>, number: usize) -> Tree<'t, 'c> {
+    pub(crate) fn tree<'t, 'c>(&'t mut self, context: &'t mut Context<'c>, number: usize) -> Tree<'t, 'c> {
         if self.roots.len() <= number {
             self.roots.resize_with(number + 1, TreeNode::default);
         }
@@ -161,12 +161,12 @@ impl Collection {
     /// Writes the changed tree nodes and the item. A collection without elements is removed, unless it is a stream.
     /// Watchers see a change, so a command calls this only if it has made one.
     /// The keyspace event is the name of the command.
-    pub fn save(self, context: &mut Context<'_>) -> Result<()> {
+    pub(crate) fn save(self, context: &mut Context<'_>) -> Result<()> {
         self.save_as(context.name, context)
     }
 
     /// The same with other keyspace events.
-    pub fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
+    pub(crate) fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
         let is_removed = self.is_empty() && self.kind != Kind::Stream;
         if self.exists || !is_removed {
             context.store.notify(&self.tree_nodes.key, events);
@@ -186,7 +186,7 @@ impl Collection {
     }
 
     /// Saves a copy under another key. This reads and writes all tree nodes.
-    pub fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes, event: &str) -> Result<()> {
+    pub(crate) fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes, event: &str) -> Result<()> {
         let mut copies = TreeNodes::new(key, 0);
         for root in &mut self.roots {
             self.tree_nodes.copy_subtree(root, &mut copies, context.store)?;

@@ -147,7 +147,7 @@ impl<'a> Context<'a> {
     }
 
     /// The item of a key, which must have this type.
-    pub fn item_of(&mut self, key: &Bytes, kind: Kind) -> Result<Option<Item>> {
+    pub(crate) fn item_of(&mut self, key: &Bytes, kind: Kind) -> Result<Option<Item>> {
         match self.store.get(key)? {
             Some(item) if item.kind != kind => Err(Error::wrong_type()),
             found => Ok(found),
@@ -155,7 +155,7 @@ impl<'a> Context<'a> {
     }
 
     /// The expiry time of a key that is created without a TTL.
-    pub fn default_expiry_ms(&self) -> u64 {
+    pub(crate) fn default_expiry_ms(&self) -> u64 {
         match self.environment.default_ttl_ms {
             0 => 0,
             ttl_ms => self.store.now_ms().saturating_add(ttl_ms),
@@ -164,12 +164,17 @@ impl<'a> Context<'a> {
 
     /// The result of a blocking command that has found nothing: it waits, or has this reply. `timeout` is the
     /// result of its timeout parser, and `words` are those for its next attempt.
-    pub fn block(&self, timeout: Option<Duration>, words: &[Bytes], otherwise: Reply) -> Result<Reply> {
+    pub(crate) fn block(
+        &self,
+        timeout: Option<Duration>,
+        words: &[Bytes],
+        otherwise: Reply,
+    ) -> Result<Reply> {
         if self.may_block && timeout.is_some() { Err(Error::Blocked(words.to_vec())) } else { Ok(otherwise) }
     }
 
     /// Counts an element of this size that the command keeps in memory.
-    pub fn hold(&mut self, bytes: usize) -> Result<()> {
+    pub(crate) fn hold(&mut self, bytes: usize) -> Result<()> {
         self.store.hold(bytes.saturating_add(ELEMENT_OVERHEAD_BYTES))
     }
 
@@ -194,7 +199,7 @@ impl<'a> Context<'a> {
     }
 
     /// A random number below `bound`, which must not be 0. The generator is `SplitMix64`.
-    pub fn random_below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn random_below(&mut self, bound: u64) -> u64 {
         self.random_state = self.random_state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mix = |bits: u64, shift: u32, factor: u64| (bits ^ (bits >> shift)).wrapping_mul(factor);
         let bits = mix(mix(self.random_state, 30, 0xBF58_476D_1CE4_E5B9), 27, 0x94D0_49BB_1331_11EB);

@@ -16,7 +16,7 @@ const MAX_TEXT_LEN: usize = 5 * 1024 - 1;
 
 /// A number: `mantissa` times two to the `exponent`, with at most 64 bits of mantissa.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decimal {
+pub(crate) enum Decimal {
     /// A finite number.
     Finite {
         /// The digits, with the sign.
@@ -30,7 +30,7 @@ pub enum Decimal {
 
 impl Decimal {
     /// Parses a text that holds a number and nothing else.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > MAX_TEXT_LEN {
             return None;
         }
@@ -84,7 +84,7 @@ impl Decimal {
     }
 
     /// The sum; `None` if it is not finite.
-    pub fn add(&self, other: &Self) -> Option<Self> {
+    pub(crate) fn add(&self, other: &Self) -> Option<Self> {
         let (Self::Finite { mantissa: a, exponent: p }, Self::Finite { mantissa: b, exponent: q }) =
             (self, other)
         else {
@@ -100,7 +100,7 @@ impl Decimal {
     }
 
     /// The number in decimal notation.
-    pub fn show(&self) -> String {
+    pub(crate) fn show(&self) -> String {
         let Self::Finite { mantissa, exponent } = self else { return "inf".to_owned() };
         let scaled = mantissa.magnitude() * BigUint::from(10_u8).pow(DECIMAL_PLACES);
         let units = if *exponent >= 0 {

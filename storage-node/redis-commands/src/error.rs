@@ -52,7 +52,7 @@ impl Error {
         Self::new("syntax error")
     }
 
-    pub fn wrong_type() -> Self {
+    pub(crate) fn wrong_type() -> Self {
         Self::with_code("WRONGTYPE Operation against a key holding the wrong kind of value")
     }
 
@@ -62,7 +62,7 @@ impl Error {
     }
 
     /// An element in IMPORTPART with the wrong words for a type.
-    pub fn invalid_element(kind: &str) -> Self {
+    pub(crate) fn invalid_element(kind: &str) -> Self {
         Self::new(format!("an element does not have the form that the type {kind} requires"))
     }
 

@@ -18,7 +18,7 @@ pub(crate) enum Unit {
 
 impl Unit {
     /// The unit for the name of an option.
-    pub fn of_option(name: &[u8]) -> Option<Self> {
+    pub(crate) fn of_option(name: &[u8]) -> Option<Self> {
         let options = [
             ("EX", Self::Seconds),
             ("PX", Self::Milliseconds),
@@ -29,7 +29,7 @@ impl Unit {
     }
 
     /// Parses a time, which may be in the past, to milliseconds since 1970.
-    pub fn parse(self, context: &Context<'_>, word: &[u8], command: &[u8]) -> Result<i64> {
+    pub(crate) fn parse(self, context: &Context<'_>, word: &[u8], command: &[u8]) -> Result<i64> {
         let time = integer(word)?;
         let now_ms = context.store.now_ms() as i64;
         let time_ms = match self {
@@ -42,7 +42,7 @@ impl Unit {
     }
 
     /// Like [`Unit::parse`], for the commands on strings, which need a positive number.
-    pub fn parse_positive(self, context: &Context<'_>, word: &[u8], command: &[u8]) -> Result<u64> {
+    pub(crate) fn parse_positive(self, context: &Context<'_>, word: &[u8], command: &[u8]) -> Result<u64> {
         if integer(word)? <= 0 {
             return Err(invalid_time(command));
         }

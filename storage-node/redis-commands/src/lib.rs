@@ -17,7 +17,7 @@ pub mod arguments;
 mod bits;
 pub mod collection;
 mod context;
-pub mod decimal;
+mod decimal;
 mod dump;
 mod error;
 pub mod events;

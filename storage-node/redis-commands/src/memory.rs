@@ -16,17 +16,17 @@ static ALL_KEYS: [Bytes; 1] = [Bytes::new()];
 /// Items and tree nodes in memory.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryStore {
-    pub now_ms: u64,
+    pub(crate) now_ms: u64,
     pub items: BTreeMap<Bytes, Item>,
     /// By key and number.
     pub tree_nodes: BTreeMap<(Bytes, u64), Bytes>,
     /// The bytes that the last command has read or written, and its other work.
-    pub work_bytes: usize,
+    pub(crate) work_bytes: usize,
     /// Its memory, without items and tree nodes.
-    pub held_bytes: usize,
-    pub script_bytes: usize,
+    pub(crate) held_bytes: usize,
+    pub(crate) script_bytes: usize,
     /// The number of commands that have run. It is the seed of the next one.
-    pub commands: u64,
+    pub(crate) commands: u64,
 }
 
 impl MemoryStore {

@@ -30,7 +30,7 @@ pub const STRING: u8 = 0;
 /// The only type that Valkey has and Redis has not. A dump does not name its server.
 pub const VALKEY_TYPE: u8 = 22;
 /// No longer string is read: no request to a node could hold it.
-pub const MAX_TEXT_BYTES: usize = 16 << 20;
+pub(crate) const MAX_TEXT_BYTES: usize = 16 << 20;
 /// Redis 7.0 encodes a word of a stream with one of these lengths in another way than Redis 8.8 and Valkey 9.1, and
 /// none reads the other form. The encoder writes the newer one.
 pub const AMBIGUOUS_WORD_BYTES: [usize; 2] = [16_378, 2_097_146];

@@ -15,11 +15,11 @@ use crate::{Context, Error, Reply, Result};
 const MAX_NAME_BYTES: usize = 32;
 
 /// Runs a command. The words include its name, and their number has been checked.
-pub type Handler = fn(&mut Context<'_>, &[Bytes]) -> Result<Reply>;
+pub(crate) type Handler = fn(&mut Context<'_>, &[Bytes]) -> Result<Reply>;
 /// A command of the interpreter.
 pub type Command = Spec<Handler>;
 /// Parses the timeout of a blocking command. `None`: this call does not block. Zero: it has no timeout.
-pub type TimeoutParser = fn(&[Bytes]) -> Result<Option<Duration>>;
+pub(crate) type TimeoutParser = fn(&[Bytes]) -> Result<Option<Duration>>;
 
 /// The declaration of a command. `H` says how it is executed.
 #[derive(Debug, Clone, Copy)]
@@ -99,7 +99,7 @@ impl Keys {
     /// The second word.
     pub const FIRST: Self = Self::Range(1, 1, 1);
     /// The second and the third word.
-    pub const TWO: Self = Self::Range(1, 2, 1);
+    pub(crate) const TWO: Self = Self::Range(1, 2, 1);
     /// All words after the name.
     pub const ALL: Self = Self::Range(1, -1, 1);
 
@@ -163,7 +163,7 @@ impl<H: Copy> Spec<H> {
     }
 
     #[must_use]
-    pub const fn blocking(self, timeout: TimeoutParser) -> Self {
+    pub(crate) const fn blocking(self, timeout: TimeoutParser) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 
@@ -173,22 +173,22 @@ impl<H: Copy> Spec<H> {
     }
 
     #[must_use]
-    pub const fn one_collection(self) -> Self {
+    pub(crate) const fn one_collection(self) -> Self {
         Self { key_use: KeyUse::OneCollection, ..self }
     }
 
     #[must_use]
-    pub const fn any_keys(self) -> Self {
+    pub(crate) const fn any_keys(self) -> Self {
         Self { key_use: KeyUse::Any, ..self }
     }
 
     #[must_use]
-    pub const fn blind(self) -> Self {
+    pub(crate) const fn blind(self) -> Self {
         self.blind_if(|_| true)
     }
 
     #[must_use]
-    pub const fn blind_if(self, is_blind: fn(&[Bytes]) -> bool) -> Self {
+    pub(crate) const fn blind_if(self, is_blind: fn(&[Bytes]) -> bool) -> Self {
         Self { is_blind, ..self }
     }
 

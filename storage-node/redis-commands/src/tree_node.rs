@@ -19,7 +19,7 @@ const MAX_ENTRIES: u64 = 1 << 48;
 const FIRST_CELL_OFFSET: usize = 1;
 
 /// A key and a value in a tree. The keys of a list are empty.
-pub type Entry = (Bytes, Bytes);
+pub(crate) type Entry = (Bytes, Bytes);
 
 /// A leaf, or an inner node. A cell is an entry of a leaf, or a separator and a child.
 ///
@@ -61,14 +61,14 @@ impl Default for TreeNode {
 
 impl TreeNode {
     /// An inner node with one child.
-    pub fn above(child: Child) -> Self {
+    pub(crate) fn above(child: Child) -> Self {
         let mut node = Self { encoded: vec![child.height + 1].into(), ..Self::default() };
         node.insert_child(0, &[], child);
         node
     }
 
     /// Finds the cells of an encoded node. None: it is damaged.
-    pub fn decode(encoded: Bytes) -> Option<Self> {
+    pub(crate) fn decode(encoded: Bytes) -> Option<Self> {
         let (&height, mut rest) = encoded.split_first()?;
         let capacity =
             rest.len().min(TREE_NODE_BYTES) / if height == 0 { SHORT_ENTRY_BYTES } else { SHORT_CELL_BYTES };
@@ -95,89 +95,89 @@ impl TreeNode {
         })
     }
 
-    pub fn encoded(&self) -> &Bytes {
+    pub(crate) fn encoded(&self) -> &Bytes {
         &self.encoded
     }
 
-    pub fn is_changed(&self) -> bool {
+    pub(crate) fn is_changed(&self) -> bool {
         self.is_changed
     }
 
     /// 0 for a leaf.
-    pub fn height(&self) -> u8 {
+    pub(crate) fn height(&self) -> u8 {
         self.encoded[0]
     }
 
-    pub fn is_leaf(&self) -> bool {
+    pub(crate) fn is_leaf(&self) -> bool {
         self.height() == 0
     }
 
     /// The number of entries in the subtree.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         if self.is_leaf() { self.width() as u64 } else { self.lengths.iter().sum() }
     }
 
     /// The number of entries under each child.
-    pub fn lengths(&self) -> &[u64] {
+    pub(crate) fn lengths(&self) -> &[u64] {
         &self.lengths
     }
 
     /// The number of cells.
-    pub fn width(&self) -> usize {
+    pub(crate) fn width(&self) -> usize {
         self.offsets.len()
     }
 
     /// The memory of the node. The store counts that of its encoding.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.offsets.capacity() * size_of::<u32>()
             + self.lengths.capacity() * size_of::<u64>()
     }
 
     /// The position of a key in a leaf, or where it would be.
-    pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
+    pub(crate) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         self.offsets.binary_search_by(|offset| self.cell_at(*offset).0.cmp(key))
     }
 
     /// The position of the child that may have a key.
-    pub fn child_with_key(&self, key: &[u8]) -> usize {
+    pub(crate) fn child_with_key(&self, key: &[u8]) -> usize {
         self.offsets[1..].partition_point(|offset| self.cell_at(*offset).0 <= key)
     }
 
     /// The key of an entry, or the separator of a child.
-    pub fn key(&self, at: usize) -> Bytes {
+    pub(crate) fn key(&self, at: usize) -> Bytes {
         self.slice_or_copy(self.cell_at(self.offsets[at]).0)
     }
 
-    pub fn value(&self, at: usize) -> Bytes {
+    pub(crate) fn value(&self, at: usize) -> Bytes {
         let (_, mut rest) = self.cell_at(self.offsets[at]);
         self.slice_or_copy(take_slice(&mut rest).expect("the cells of a node are complete"))
     }
 
-    pub fn entry(&self, at: usize) -> Entry {
+    pub(crate) fn entry(&self, at: usize) -> Entry {
         (self.key(at), self.value(at))
     }
 
-    pub fn child(&self, at: usize) -> Child {
+    pub(crate) fn child(&self, at: usize) -> Child {
         let (_, mut rest) = self.cell_at(self.offsets[at]);
         let mut varint = || take_varint(&mut rest).expect("the cells of a node are complete");
         Child { len: varint(), number: varint(), height: self.height() - 1 }
     }
 
     /// Replaces these cells of a leaf by one entry.
-    pub fn set_entry(&mut self, cells: Range<usize>, key: &[u8], value: &[u8]) {
+    pub(crate) fn set_entry(&mut self, cells: Range<usize>, key: &[u8], value: &[u8]) {
         let [key_length, value_length] = [key, value].map(|block| Varint::of(block.len() as u64));
         self.replace(cells, &[key_length.as_slice(), key, value_length.as_slice(), value]);
     }
 
-    pub fn insert_child(&mut self, at: usize, separator: &[u8], child: Child) {
+    pub(crate) fn insert_child(&mut self, at: usize, separator: &[u8], child: Child) {
         let [length, len, number] = [separator.len() as u64, child.len, child.number].map(Varint::of);
         self.replace(at..at, &[length.as_slice(), separator, len.as_slice(), number.as_slice()]);
         self.lengths.insert(at, child.len);
     }
 
     /// Replaces a child, and keeps its separator.
-    pub fn set_child(&mut self, at: usize, child: Child) {
+    pub(crate) fn set_child(&mut self, at: usize, child: Child) {
         if self.child(at) == child {
             return;
         }
@@ -187,7 +187,7 @@ impl TreeNode {
         self.lengths[at] = child.len;
     }
 
-    pub fn remove(&mut self, cells: Range<usize>) {
+    pub(crate) fn remove(&mut self, cells: Range<usize>) {
         if cells.is_empty() {
             return;
         }
@@ -198,7 +198,7 @@ impl TreeNode {
     }
 
     /// Splits the node until no part is too large. Returns the parts after the first, with their separators.
-    pub fn split(&mut self) -> Vec<(Bytes, Self)> {
+    pub(crate) fn split(&mut self) -> Vec<(Bytes, Self)> {
         let min_width = if self.is_leaf() { 1 } else { 2 };
         if self.encoded.len() <= TREE_NODE_BYTES || self.width() < 2 * min_width {
             return Vec::new();
@@ -220,7 +220,7 @@ impl TreeNode {
     }
 
     /// Appends the cells of the next node, which has this separator.
-    pub fn merge(&mut self, separator: &[u8], mut next: Self) {
+    pub(crate) fn merge(&mut self, separator: &[u8], mut next: Self) {
         next.set_first_separator(separator);
         *self = Self::of_parts(&[&self.encoded, &next.encoded[FIRST_CELL_OFFSET..]]);
     }

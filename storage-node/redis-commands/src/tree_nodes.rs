@@ -31,17 +31,17 @@ struct LoadedTreeNode {
 }
 
 impl TreeNodes {
-    pub fn new(key: &Bytes, count: u64) -> Self {
+    pub(crate) fn new(key: &Bytes, count: u64) -> Self {
         Self { key: key.clone(), count, ..Self::default() }
     }
 
     /// The node of a child, if it is in memory.
-    pub fn loaded(&self, child: Child) -> Option<&TreeNode> {
+    pub(crate) fn loaded(&self, child: Child) -> Option<&TreeNode> {
         self.loaded.get(&child.number).map(|loaded| &loaded.node).filter(|node| fits(node, child))
     }
 
     /// Reads the stored node of a child, and does not keep it.
-    pub fn read(&self, child: Child, store: &mut dyn Store) -> Result<TreeNode> {
+    pub(crate) fn read(&self, child: Child, store: &mut dyn Store) -> Result<TreeNode> {
         let node =
             TreeNode::decode(store.tree_node(&self.key, child.number)?).filter(|node| fits(node, child));
         let node = node.ok_or_else(|| store.damaged(&self.key))?;
@@ -50,7 +50,7 @@ impl TreeNodes {
     }
 
     /// The node of a child. It stays in memory.
-    pub fn load(&mut self, child: Child, store: &mut dyn Store) -> Result<&mut TreeNode> {
+    pub(crate) fn load(&mut self, child: Child, store: &mut dyn Store) -> Result<&mut TreeNode> {
         if !self.loaded.contains_key(&child.number) {
             let node = self.read(child, store)?;
             store.hold(node.memory_bytes())?;
@@ -61,7 +61,7 @@ impl TreeNodes {
     }
 
     /// The same, unless the command holds much memory already.
-    pub fn load_for_search(&mut self, child: Child, store: &mut dyn Store) -> Result<&TreeNode> {
+    pub(crate) fn load_for_search(&mut self, child: Child, store: &mut dyn Store) -> Result<&TreeNode> {
         if child.height > 0
             || store.held_bytes() <= MAX_SEARCH_BYTES
             || self.loaded.contains_key(&child.number)
@@ -76,12 +76,12 @@ impl TreeNodes {
     }
 
     /// Takes the node of a child for a change. The caller must put it back, or free it.
-    pub fn take(&mut self, child: Child, store: &mut dyn Store) -> Result<TreeNode> {
+    pub(crate) fn take(&mut self, child: Child, store: &mut dyn Store) -> Result<TreeNode> {
         self.load(child, store).map(std::mem::take)
     }
 
     /// Sets the node with this number. Returns the reference for its parent.
-    pub fn put(&mut self, number: u64, node: TreeNode) -> Child {
+    pub(crate) fn put(&mut self, number: u64, node: TreeNode) -> Child {
         let child = Child { number, height: node.height(), len: node.len() };
         self.loaded
             .entry(number)
@@ -91,18 +91,18 @@ impl TreeNodes {
     }
 
     /// Adds a node under a new number.
-    pub fn add(&mut self, node: TreeNode) -> Child {
+    pub(crate) fn add(&mut self, node: TreeNode) -> Child {
         self.count += 1;
         self.put(self.count, node)
     }
 
-    pub fn free(&mut self, number: u64) {
+    pub(crate) fn free(&mut self, number: u64) {
         self.loaded.remove(&number);
         self.freed.push(number);
     }
 
     /// Frees all tree nodes of a subtree. Leaves are not read.
-    pub fn free_subtree(&mut self, child: Child, store: &mut dyn Store) -> Result<()> {
+    pub(crate) fn free_subtree(&mut self, child: Child, store: &mut dyn Store) -> Result<()> {
         if child.height > 0 {
             let node = self.take(child, store)?;
             (0..node.width()).try_for_each(|at| self.free_subtree(node.child(at), store))?;
@@ -112,7 +112,7 @@ impl TreeNodes {
     }
 
     /// Adds all descendants of a node to the tree nodes of another key. The node then refers to them.
-    pub fn copy_subtree(
+    pub(crate) fn copy_subtree(
         &mut self,
         node: &mut TreeNode,
         target: &mut Self,
@@ -127,7 +127,7 @@ impl TreeNodes {
     }
 
     /// Writes the changes.
-    pub fn save(&mut self, store: &mut dyn Store) -> Result<()> {
+    pub(crate) fn save(&mut self, store: &mut dyn Store) -> Result<()> {
         for number in std::mem::take(&mut self.freed) {
             store.set_tree_node(&self.key, number, None, None)?;
         }

@@ -14,11 +14,11 @@ use crate::tree_nodes::TreeNodes;
 use crate::{Item, Kind, Result, Store};
 
 /// The tree node count and the length at the start of a collection's item.
-pub const HEADER_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
 /// The length of a root or of the metadata takes at most this much.
 const LENGTH_BYTES: usize = 4;
 
-pub struct UnsavedCollection {
+pub(crate) struct UnsavedCollection {
     pub kind: Kind,
     pub expires_at_ms: u64,
     pub metadata: Bytes,
@@ -27,11 +27,11 @@ pub struct UnsavedCollection {
 }
 
 /// By key.
-pub type OpenCollections = Rc<RefCell<BTreeMap<Bytes, UnsavedCollection>>>;
+pub(crate) type OpenCollections = Rc<RefCell<BTreeMap<Bytes, UnsavedCollection>>>;
 
 impl UnsavedCollection {
     /// Writes the changed tree nodes and the item.
-    pub fn save(mut self, store: &mut dyn Store) -> Result<()> {
+    pub(crate) fn save(mut self, store: &mut dyn Store) -> Result<()> {
         let length = self.roots.first().map_or(0, TreeNode::len);
         if length == 0 && self.kind != Kind::Stream {
             return store.set(&self.tree_nodes.key, None);

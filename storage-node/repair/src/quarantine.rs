@@ -25,7 +25,7 @@ pub enum Quarantine {
 
 impl Quarantine {
     /// All that a data folder has, the newest state first.
-    pub fn list(folder: &DataFolder) -> Vec<Self> {
+    pub(crate) fn list(folder: &DataFolder) -> Vec<Self> {
         let entries = fs::read_dir(folder.path().join(FOLDER)).into_iter().flatten().flatten();
         let mut all: Vec<Self> =
             entries.filter_map(|entry| Self::parse(entry.file_name().to_str()?)).collect();
@@ -59,7 +59,7 @@ impl Quarantine {
 }
 
 /// Creates the folder that is to contain a path.
-pub fn create_parent(path: &Path) -> io::Result<()> {
+pub(crate) fn create_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)
 }
 

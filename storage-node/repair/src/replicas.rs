@@ -57,7 +57,7 @@ const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// Opens a state that was set aside, for reading. It blocks the thread.
-pub type OpenState = dyn Fn(&Path) -> StateResult<Arc<dyn PinnedState>> + Send + Sync;
+pub(crate) type OpenState = dyn Fn(&Path) -> StateResult<Arc<dyn PinnedState>> + Send + Sync;
 
 /// Repairs the damaged state of a node.
 pub struct Repair {

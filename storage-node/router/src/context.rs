@@ -133,17 +133,17 @@ impl Context {
 
     /// The same context with another deadline.
     #[must_use]
-    pub fn with_deadline(self, deadline: Instant) -> Self {
+    pub(crate) fn with_deadline(self, deadline: Instant) -> Self {
         Self { deadline, ..self }
     }
 
     /// Whether the client has closed its connection, so that no attempt may begin.
-    pub fn has_client_left(&self) -> bool {
+    pub(crate) fn has_client_left(&self) -> bool {
         self.client.as_ref().is_some_and(ClientPresence::has_left)
     }
 
     /// Runs a read until its client has left. The task that notices that also polls the read.
-    pub async fn while_client_waits<T>(&self, read: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn while_client_waits<T>(&self, read: impl Future<Output = T>) -> Option<T> {
         let has_left = async {
             poll_fn(|_| if self.has_client_left() { Poll::Ready(()) } else { Poll::Pending }).await;
             Box::pin(tokio::time::sleep_until(self.received_at + HALF_CLOSED_READ_TIMEOUT)).await;
@@ -156,7 +156,7 @@ impl Context {
     }
 
     /// The timeout of an attempt at a read on another node. It grows, so that a read gets through a long queue.
-    pub fn attempt_timeout(&self, first: Duration) -> Duration {
+    pub(crate) fn attempt_timeout(&self, first: Duration) -> Duration {
         first.max(self.received_at.elapsed()).min(self.remaining())
     }
 

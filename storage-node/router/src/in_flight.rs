@@ -21,14 +21,14 @@ struct Shared {
 
 /// A request in flight. It ends when this is dropped.
 #[derive(Debug)]
-pub struct InFlightGuard {
+pub(crate) struct InFlightGuard {
     shared: Arc<Shared>,
 }
 
 impl InFlightRequests {
     /// Counts a request as in flight. Check [`InFlightRequests::is_closed`] only after this call: a
     /// request that finds it open is then waited for.
-    pub fn begin(&self) -> InFlightGuard {
+    pub(crate) fn begin(&self) -> InFlightGuard {
         self.shared.count.fetch_add(1, Ordering::SeqCst);
         InFlightGuard { shared: Arc::clone(&self.shared) }
     }

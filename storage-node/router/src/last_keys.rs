@@ -36,7 +36,7 @@ struct Keys {
 
 impl LastKeys {
     /// Replaces the hash in a request by its key, if that is known.
-    pub fn resolve(&self, table: TableId, request: &mut ScanPageRequest) {
+    pub(crate) fn resolve(&self, table: TableId, request: &mut ScanPageRequest) {
         let Some(hash) = request.after_hash else { return };
         let name = (table, request.first_bucket, hash);
         let Some((key, _)) = self.0.lock().by_name.get(&name).cloned() else { return };
@@ -48,7 +48,7 @@ impl LastKeys {
     }
 
     /// Remembers the last key of a page with a numeric cursor.
-    pub fn record(&self, table: TableId, request: &ScanPageRequest, page: &ScanPage) {
+    pub(crate) fn record(&self, table: TableId, request: &ScanPageRequest, page: &ScanPage) {
         if request.after_hash.is_none() {
             return;
         }

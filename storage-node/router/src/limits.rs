@@ -32,7 +32,7 @@ pub struct Limits {
 impl Limits {
     /// Checks an operation and everything in it. Of a non-atomic batch it checks only the batch
     /// itself: the operations are checked one by one with [`Self::check_batched`].
-    pub fn check(&self, kind: &OperationKind) -> Result<(), Failure> {
+    pub(crate) fn check(&self, kind: &OperationKind) -> Result<(), Failure> {
         match kind {
             OperationKind::Batch(batch) => self.check_batch(batch),
             OperationKind::Txn(txn) => self.check_txn(txn),
@@ -41,7 +41,7 @@ impl Limits {
     }
 
     /// Checks one operation of a non-atomic batch.
-    pub fn check_batched(&self, kind: &OperationKind) -> Result<(), Failure> {
+    pub(crate) fn check_batched(&self, kind: &OperationKind) -> Result<(), Failure> {
         if let OperationKind::Txn(txn) = kind {
             self.check_size(count_of(txn), 0)?;
         }

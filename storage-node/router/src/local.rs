@@ -20,8 +20,8 @@ use super::Router;
 
 mod cancellable;
 mod commands;
-pub mod pages;
-pub mod reads;
+pub(crate) mod pages;
+pub(crate) mod reads;
 mod single_key;
 
 /// Why an operation did not succeed on this replica. Except for `Failed`, nothing was done.
@@ -93,11 +93,11 @@ impl From<StateError> for LocalError {
 }
 
 /// The future result of an operation.
-pub type PendingResult = BoxFuture<'static, Result<PartitionResponse, LocalError>>;
+pub(crate) type PendingResult = BoxFuture<'static, Result<PartitionResponse, LocalError>>;
 
 /// Begins an operation on a group. A write is in the group's queue when this returns. `no_space` says why the
 /// data must not grow.
-pub fn begin(
+pub(crate) fn begin(
     router: &Router,
     group: &Arc<Group>,
     permit: &Permit,
@@ -120,7 +120,7 @@ pub fn begin(
 }
 
 /// Serves a read that need not wait. That is the common case.
-pub fn read_at_once(group: &Group, request: &PartitionRequest) -> Option<PartitionResponse> {
+pub(crate) fn read_at_once(group: &Group, request: &PartitionRequest) -> Option<PartitionResponse> {
     match request.execute() {
         _ if request.is_write() => None,
         Some(execute) => commands::read_at_once(group, execute).map(Into::into),

@@ -22,7 +22,7 @@ impl Default for MapRefresh {
 
 impl MapRefresh {
     /// Requests a refresh, because the map may be stale. Returns the number of the request.
-    pub fn request(&self) -> u64 {
+    pub(crate) fn request(&self) -> u64 {
         let mut number = 0;
         self.requested.send_modify(|requested| {
             *requested += 1;
@@ -32,7 +32,7 @@ impl MapRefresh {
     }
 
     /// Waits until the map cache is at least as new as the metadata leader's map was at this call.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let number = self.request();
         let mut completed = self.completed.subscribe();
         // The channel cannot close: `self` owns the sender.

@@ -22,7 +22,7 @@ const MAX_PARTITIONS: usize = 16_384;
 
 /// The sessions of this node, by partition, by user, and by whether they are for blocking commands.
 #[derive(Debug, Default)]
-pub struct Numbering(Mutex<HashMap<(PartitionId, u64, bool), Vec<SharedSession>>>);
+pub(crate) struct Numbering(Mutex<HashMap<(PartitionId, u64, bool), Vec<SharedSession>>>);
 
 type SharedSession = Arc<Mutex<Session>>;
 
@@ -37,7 +37,7 @@ struct Session {
 
 /// The number of a write. It is acknowledged when this is dropped.
 #[derive(Debug)]
-pub struct Number {
+pub(crate) struct Number {
     session: SharedSession,
     sequence: u64,
 }
@@ -45,7 +45,7 @@ pub struct Number {
 impl Numbering {
     /// Numbers a write that has this many responses. Any partition accepts the number. A write that may block has
     /// a session to itself, because it would delay the acknowledgement of later ones.
-    pub fn next(
+    pub(crate) fn next(
         &self,
         partition: PartitionId,
         user: UserId,

@@ -163,7 +163,7 @@ impl Router {
     }
 
     /// The metrics of the node.
-    pub fn metrics(&self) -> &Arc<Metrics> {
+    pub(crate) fn metrics(&self) -> &Arc<Metrics> {
         &self.parts.metrics
     }
 
@@ -232,7 +232,11 @@ impl Router {
     }
 
     /// Admits a request that reads no keys, or counts for no quota.
-    pub fn admit_without_quota(&self, context: &Context, action: Action<'_>) -> Result<Permit, Failure> {
+    pub(crate) fn admit_without_quota(
+        &self,
+        context: &Context,
+        action: Action<'_>,
+    ) -> Result<Permit, Failure> {
         self.parts.admission.authorize(context.protocol, &context.caller, action)?.admit_without_quota()
     }
 
@@ -448,6 +452,6 @@ impl Router {
 }
 
 /// The error of a read whose deadline has passed. The outcome of a write would be unknown.
-pub fn deadline_exceeded() -> Failure {
+pub(crate) fn deadline_exceeded() -> Failure {
     Failure::new(Reason::DeadlineExceeded, "the deadline passed before there was a response")
 }

@@ -48,7 +48,7 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of a partition at one point in time.
 #[derive(Debug)]
-pub struct ReadSnapshot {
+pub(crate) struct ReadSnapshot {
     pub group: PartitionId,
     pub state: Arc<dyn PinnedState>,
     /// The buckets that the partition owned. May include more.
@@ -77,7 +77,7 @@ struct SnapshotSet {
 
 /// A read snapshot that one reader on this node holds. It ends when it expires, or when this is dropped.
 #[derive(Debug)]
-pub struct SnapshotLease {
+pub(crate) struct SnapshotLease {
     snapshots: Arc<ReadSnapshots>,
     id: Bytes,
     snapshot: Weak<ReadSnapshot>,
@@ -91,7 +91,7 @@ impl Default for ReadSnapshots {
 
 impl ReadSnapshots {
     /// Holds a read snapshot, unless its user or table has its share of the limit.
-    pub fn hold(
+    pub(crate) fn hold(
         &self,
         user: UserId,
         reference: &ReadSnapshotRef,
@@ -118,7 +118,7 @@ impl ReadSnapshots {
     }
 
     /// The same for a reader on this node, with the maximum lifetime.
-    pub fn lease(
+    pub(crate) fn lease(
         self: &Arc<Self>,
         user: UserId,
         snapshot: Arc<ReadSnapshot>,
@@ -132,7 +132,7 @@ impl ReadSnapshots {
     /// Finds the read snapshot with this id for the wanted buckets. If the wanted range belonged to
     /// two partitions when the snapshot was taken, returns the last bucket that the first one
     /// covers.
-    pub fn find(
+    pub(crate) fn find(
         &self,
         id: &Bytes,
         wanted: &Descriptor,
@@ -148,7 +148,7 @@ impl ReadSnapshots {
     }
 
     /// Releases the read snapshots with this id.
-    pub fn release(&self, id: &Bytes) {
+    pub(crate) fn release(&self, id: &Bytes) {
         self.sets.lock().remove(id);
     }
 
@@ -168,7 +168,7 @@ impl ReadSnapshots {
 
 impl SnapshotLease {
     /// None: it has expired.
-    pub fn get(&self) -> Option<Arc<ReadSnapshot>> {
+    pub(crate) fn get(&self) -> Option<Arc<ReadSnapshot>> {
         self.snapshot.upgrade()
     }
 }
@@ -335,7 +335,7 @@ impl Router {
 }
 
 /// Everything needed to find or create the read snapshot of a page.
-pub struct SnapshotSource<'a> {
+pub(crate) struct SnapshotSource<'a> {
     pub(super) group: &'a Group,
     pub(super) user: UserId,
     pub(super) snapshots: &'a ReadSnapshots,

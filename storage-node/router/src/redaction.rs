@@ -20,7 +20,7 @@ pub(super) struct Redaction {
 
 impl Redaction {
     /// None: the caller may see every result of this operation.
-    pub fn of(access: &AccessControl, caller: &Caller, request: &PartitionRequest) -> Option<Self> {
+    pub(crate) fn of(access: &AccessControl, caller: &Caller, request: &PartitionRequest) -> Option<Self> {
         if !matches!(caller, Caller::User(_)) || !request.is_write() {
             return None;
         }
@@ -31,7 +31,7 @@ impl Redaction {
     }
 
     /// Redacts a result and the results in it.
-    pub fn apply(&self, result: &mut ResultKind) {
+    pub(crate) fn apply(&self, result: &mut ResultKind) {
         match result {
             ResultKind::Failure(error) => {
                 if let Some(Detail::UniqueViolation(violation)) = error.details()

@@ -85,7 +85,7 @@ pub(super) struct Attempts {
 
 impl RequestMetrics {
     /// For an operation that has just arrived.
-    pub fn of(router: &Arc<Router>, request: &PartitionRequest, context: &Context) -> Self {
+    pub(crate) fn of(router: &Arc<Router>, request: &PartitionRequest, context: &Context) -> Self {
         let mut metrics = Self::new(router, request.table(), request_label(request), context);
         match (request.operation(), request.execute()) {
             (Some(batch), _) if batch.may_span_partitions() => {
@@ -104,7 +104,7 @@ impl RequestMetrics {
     }
 
     /// For one page of a scan or a query. Both are counted as scans.
-    pub fn page(router: &Arc<Router>, read: &impl PagedRead, context: &Context) -> Self {
+    pub(crate) fn page(router: &Arc<Router>, read: &impl PagedRead, context: &Context) -> Self {
         let (table, key) = read.target();
         let mut metrics = Self::new(router, table, OperationLabel::Scan, context);
         metrics.key = Bytes::copy_from_slice(key);
@@ -137,7 +137,7 @@ impl RequestMetrics {
     }
 
     /// The context for the work on this request: under its own span if it has one.
-    pub fn child_context<'c>(&self, context: &'c Context) -> Cow<'c, Context> {
+    pub(crate) fn child_context<'c>(&self, context: &'c Context) -> Cow<'c, Context> {
         match &self.span {
             Some(span) => Cow::Owned(context.clone().in_trace(span.trace())),
             None => Cow::Borrowed(context),
@@ -145,7 +145,7 @@ impl RequestMetrics {
     }
 
     /// Keeps a request until its end, if it has Redis commands.
-    pub fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>) {
+    pub(crate) fn keep_commands(&mut self, prepared: &Arc<PreparedOperation>) {
         if prepared.request.execute().is_some() {
             let prepared = Arc::clone(prepared);
             self.commands = Some(RedisCommands { prepared, slowest: 0 });
@@ -153,7 +153,7 @@ impl RequestMetrics {
     }
 
     /// Records the result.
-    pub fn end(mut self, outcome: &PartitionResponse, attempts: Attempts) {
+    pub(crate) fn end(mut self, outcome: &PartitionResponse, attempts: Attempts) {
         let took = self.began.elapsed();
         if let Some(response) = outcome.execute()
             && response.blocked.is_none()
@@ -186,7 +186,7 @@ impl RequestMetrics {
     }
 
     /// Records the result of a page.
-    pub fn end_page(mut self, page: &Result<QueryResponse, Failure>) {
+    pub(crate) fn end_page(mut self, page: &Result<QueryResponse, Failure>) {
         let took = self.began.elapsed();
         self.sample_operation(page.as_ref().map_or(0, Message::encoded_len), took, 0);
         self.finish(page.as_ref().err().map_or(OutcomeLabel::Done, failure_label), Attempts::default(), took);

@@ -113,7 +113,7 @@ impl PagedRead for ScanRequest {
 impl Router {
     /// The current revision of a partition, or a slightly later one. From then on the partition
     /// records its changes if the table has a history. None: the map has changed.
-    pub async fn revision_of(
+    pub(crate) async fn revision_of(
         self: &Arc<Self>,
         context: &Context,
         permit: &Permit,

@@ -50,12 +50,12 @@ impl Scripts {
     }
 
     /// None: the setting `scripts` is off.
-    pub fn engine(&self) -> Option<Arc<dyn ScriptEngine>> {
+    pub(crate) fn engine(&self) -> Option<Arc<dyn ScriptEngine>> {
         self.config.get().scripts.then(|| Arc::clone(&self.engine) as _)
     }
 
     /// Whether this node has a script.
-    pub fn contains(&self, user: &str, digest: &[u8]) -> bool {
+    pub(crate) fn contains(&self, user: &str, digest: &[u8]) -> bool {
         self.source(user, digest).is_some()
     }
 
@@ -97,7 +97,7 @@ impl Scripts {
 
     /// Caches a script that a client of this node runs. The client may send only its digest from now on, also after
     /// the loss of the leader.
-    pub async fn remember(&self, user: &str, digest: &str, source: &Bytes) {
+    pub(crate) async fn remember(&self, user: &str, digest: &str, source: &Bytes) {
         if !self.contains(user, digest.as_bytes()) {
             // The leader reports an invalid script.
             let _ = self.load(user, source.clone()).await;
@@ -119,7 +119,7 @@ impl Scripts {
 }
 
 /// The digest of the script that a command runs.
-pub fn script_digest(words: &[Bytes]) -> Option<String> {
+pub(crate) fn script_digest(words: &[Bytes]) -> Option<String> {
     if let Some(source) = source_of(words) {
         return Some(lua::digest(source));
     }

@@ -98,7 +98,7 @@ impl Router {
     }
 
     /// The current map entries of partitions, for a caller with a stale map.
-    pub fn map_entries<'a>(&self, partitions: impl IntoIterator<Item = &'a Partition>) -> WrongEpoch {
+    pub(crate) fn map_entries<'a>(&self, partitions: impl IntoIterator<Item = &'a Partition>) -> WrongEpoch {
         let map = self.map();
         let leaders = self.leader_hints.lock();
         let entry =

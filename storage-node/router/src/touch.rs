@@ -47,7 +47,7 @@ pub(super) fn fill_in(kind: &mut OperationKind, table_touch_ms: u64) {
 impl Touches {
     /// The touches that follow an operation, if any. Reads in the log touch their items when the
     /// entry is applied.
-    pub fn of(table: &str, kind: &OperationKind) -> Option<Self> {
+    pub(crate) fn of(table: &str, kind: &OperationKind) -> Option<Self> {
         let touch = |kind: &OperationKind| match kind {
             OperationKind::Get(get) if get.touch_ms > 0 => {
                 Some(TouchRequest { key: get.key.clone(), touch_ms: get.touch_ms })
@@ -67,7 +67,7 @@ impl Touches {
 
     /// Touches the items that were found, and returns their new deadlines. If a touch fails, the
     /// result stays as it was read.
-    pub async fn apply(self, router: &Arc<Router>, context: &Context, outcome: &mut ResultKind) {
+    pub(crate) async fn apply(self, router: &Arc<Router>, context: &Context, outcome: &mut ResultKind) {
         let mut single = OperationResult::default();
         let results = if let ResultKind::Batch(batch) = outcome {
             batch.results.as_mut_slice()

@@ -14,10 +14,10 @@
 //!
 //! Start reading in [`table`]. [`partition_watch`] combines the two sources.
 
-pub mod partition_watch;
+pub(crate) mod partition_watch;
 pub mod remote;
 pub mod shared;
-pub mod table;
+pub(crate) mod table;
 
 pub use table::{PROGRESS_INTERVALS_MS, Watch};
 

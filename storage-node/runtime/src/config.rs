@@ -19,15 +19,17 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use parking_lot::RwLock;
 use units::ByteSize;
 
-pub use address::{Address, BadAddress};
-pub use allowed_hosts::{AllowedHosts, BadHost};
+pub use address::Address;
+pub use allowed_hosts::AllowedHosts;
 use cluster_settings::{CachedSettings, ClusterSettingError};
-pub use cors_origins::{BadOrigin, CorsOrigins};
-pub use formats::{Compression, Format, LogFormat, RebalanceMode};
+pub use cors_origins::CorsOrigins;
+pub(crate) use formats::LogFormat;
+pub use formats::{Compression, Format, RebalanceMode};
 pub use memory::{MEMTABLE_COUNT, MemoryBudget};
-pub use otlp_endpoint::{BadOtlpEndpoint, OtlpEndpoint};
-pub use ratio::{BadRatio, Ratio};
-pub use settings::{DECLARATIONS, Declaration, NodeConfig, Settings};
+pub(crate) use otlp_endpoint::OtlpEndpoint;
+pub(crate) use ratio::Ratio;
+pub(crate) use settings::Declaration;
+pub use settings::{DECLARATIONS, NodeConfig, Settings};
 pub use validate::{MAX_KEY_SIZE, Machine, ThisMachine, validate};
 
 mod address;

@@ -11,7 +11,7 @@ use units::ByteSize;
 
 pub use self::holder::{Holder, Purpose, UserId};
 pub use self::partial_results::PartialResults;
-pub use self::pool::{Pool, Reservation, ReserveError};
+pub use self::pool::{Pool, Reservation};
 pub use self::shared::{Account, Claim, SharedAllocation};
 pub use self::waiting_results::{SMALL_RESULT_BYTES, reserve_result};
 use crate::config::MemoryBudget;
@@ -29,7 +29,7 @@ pub struct Pools {
     /// The requests and responses of all ports, and the parts of responses that are not complete.
     pub requests: Arc<Pool>,
     /// Writes, from their admission to their result.
-    pub pending_writes: Arc<Pool>,
+    pub(crate) pending_writes: Arc<Pool>,
     /// Pages, counts, large values and the history, which are read on threads of their own.
     pub reads: Arc<Pool>,
     /// Other work on threads of its own, with little memory.
@@ -43,7 +43,7 @@ pub struct Pools {
 }
 
 impl Pools {
-    pub fn new(budget: &MemoryBudget, waits: &Waits) -> Self {
+    pub(crate) fn new(budget: &MemoryBudget, waits: &Waits) -> Self {
         let counted = |size: ByteSize, limit| Pool::with_counters(size.as_usize(), waits[limit].clone());
         Self {
             requests: counted(budget.requests, WaitCause::Requests),

@@ -41,7 +41,7 @@ pub async fn authenticate(
 }
 
 /// The secret in this header. None: it has another scheme, or is invalid.
-pub fn secret_in(header: &str) -> Option<String> {
+pub(crate) fn secret_in(header: &str) -> Option<String> {
     let (scheme, encoded) = header.split_once(' ')?;
     let (_, secret) = scheme.eq_ignore_ascii_case("basic").then(|| decode(encoded))??;
     Some(secret)

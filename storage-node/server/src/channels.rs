@@ -17,7 +17,7 @@ use crate::Operations;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a message to the subscribers on all nodes, and returns their number.
-pub async fn publish(
+pub(crate) async fn publish(
     operations: &Operations,
     channel: PubSubChannel,
     payload: Bytes,
@@ -36,7 +36,7 @@ pub async fn publish(
 
 /// Checks the lengths of channels or patterns, waits until this node knows the rights of the caller, and
 /// counts one operation of the user.
-pub async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
+pub(crate) async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
     let member = check(operations, names).await?;
     operations.admit(Action::Inspect)?;
     Ok(member)

@@ -9,18 +9,18 @@ use runtime::admission::RequestTurn;
 use crate::connections::{ClientConnection, ConnectionPermit, Connections, MemoryLimitReached};
 
 /// The memory of one operation while it runs, without its key and value: its copies, futures and result.
-pub const OPERATION_BYTES: usize = 1 << 10;
+pub(crate) const OPERATION_BYTES: usize = 1 << 10;
 
 /// The memory that all parts of a connection reserve together. Clones share the same connection.
 #[derive(Debug, Clone)]
-pub struct ConnectionMemory {
+pub(crate) struct ConnectionMemory {
     client: Arc<ClientConnection>,
     shared: Arc<Mutex<(ConnectionPermit, usize)>>,
 }
 
 /// The memory of one part of a connection. Dropping it releases the memory.
 #[derive(Debug)]
-pub struct MemoryReservation {
+pub(crate) struct MemoryReservation {
     connection: ConnectionMemory,
     bytes: usize,
     /// The turn of a large request lasts as long as its memory.
@@ -29,43 +29,43 @@ pub struct MemoryReservation {
 
 impl ConnectionMemory {
     /// Creates the accounting for the connection that has this permit.
-    pub fn new(permit: ConnectionPermit) -> Self {
+    pub(crate) fn new(permit: ConnectionPermit) -> Self {
         Self { client: Arc::clone(&permit.client), shared: Arc::new(Mutex::new((permit, 0))) }
     }
 
-    pub fn client(&self) -> &Arc<ClientConnection> {
+    pub(crate) fn client(&self) -> &Arc<ClientConnection> {
         &self.client
     }
 
     /// Returns an empty reservation.
-    pub fn empty_reservation(&self) -> MemoryReservation {
+    pub(crate) fn empty_reservation(&self) -> MemoryReservation {
         MemoryReservation { connection: self.clone(), bytes: 0, turn: None }
     }
 
-    pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, MemoryLimitReached> {
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<MemoryReservation, MemoryLimitReached> {
         let mut reservation = self.empty_reservation();
         reservation.resize(bytes).map(|()| reservation)
     }
 
     /// Reserves memory even over the limit, for data that takes the place of other reserved data.
-    pub fn reserve_anyway(&self, bytes: usize) -> MemoryReservation {
+    pub(crate) fn reserve_anyway(&self, bytes: usize) -> MemoryReservation {
         let mut reservation = self.empty_reservation();
         reservation.grow_anyway(bytes);
         reservation
     }
 
     /// About how many reservations the connection has.
-    pub fn reservations(&self) -> usize {
+    pub(crate) fn reservations(&self) -> usize {
         Arc::strong_count(&self.shared)
     }
 
     /// Whether the user of the connection has less than half of its share.
-    pub fn has_spare_share(&self) -> bool {
+    pub(crate) fn has_spare_share(&self) -> bool {
         self.connections().spare_bytes(&self.client) > 0
     }
 
     /// The limits that the connection belongs to.
-    pub fn connections(&self) -> Arc<Connections> {
+    pub(crate) fn connections(&self) -> Arc<Connections> {
         Arc::clone(self.shared.lock().0.connections())
     }
 
@@ -83,19 +83,19 @@ impl ConnectionMemory {
 
 impl MemoryReservation {
     /// Changes the size of the reservation. On an error the old size remains.
-    pub fn resize(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
         self.connection.replace(self.bytes, bytes)?;
         self.bytes = bytes;
         Ok(())
     }
 
     /// Adds to the reservation.
-    pub fn grow(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
+    pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
         self.resize(self.bytes.saturating_add(bytes))
     }
 
     /// The same even over the limit, for data that takes the place of other reserved data.
-    pub fn grow_anyway(&mut self, bytes: usize) {
+    pub(crate) fn grow_anyway(&mut self, bytes: usize) {
         let (permit, all) = &mut *self.connection.shared.lock();
         *all += bytes;
         permit.reserve_anyway(*all);
@@ -103,17 +103,17 @@ impl MemoryReservation {
     }
 
     /// The reserved bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub fn connection(&self) -> &ConnectionMemory {
+    pub(crate) fn connection(&self) -> &ConnectionMemory {
         &self.connection
     }
 
     /// Keeps the reservation as long as this data exists. An HTTP library takes the data of a response
     /// long before the client has read it.
-    pub fn attach_to(self, data: Bytes) -> Bytes {
+    pub(crate) fn attach_to(self, data: Bytes) -> Bytes {
         struct Owner {
             data: Bytes,
             _memory: MemoryReservation,

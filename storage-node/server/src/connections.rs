@@ -30,7 +30,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 pub use self::client::ClientConnection;
-pub use self::memory::{ALLOWANCE_BYTES, MemoryLimitReached};
+pub(crate) use self::memory::{ALLOWANCE_BYTES, MemoryLimitReached};
 use self::memory::{Account, RequestMemory};
 use self::slots::Slots;
 
@@ -39,17 +39,17 @@ mod memory;
 mod slots;
 
 /// The delay after a failed accept, for example when no file descriptors are left.
-pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The timeout for writing the rejection to a connection over the limit.
 const REJECTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The byte stream of a connection.
-pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
 
 /// A TCP or Unix listener.
-pub enum Listener {
+pub(crate) enum Listener {
     /// Accepts connections over TCP, with or without TLS.
     Tcp(Box<dyn Acceptor>, Arc<Tls>),
     /// Accepts connections from this machine.
@@ -89,7 +89,7 @@ impl Listener {
 
 /// What all listeners of a node share.
 #[derive(Debug)]
-pub struct ConnectionLimits {
+pub(crate) struct ConnectionLimits {
     slots: Slots,
     memory: Arc<RequestMemory>,
     /// Counts the rejected connections.
@@ -97,14 +97,14 @@ pub struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    pub fn new(max_connections: usize, memory: Arc<Pool>, counters: WaitCounters) -> Arc<Self> {
+    pub(crate) fn new(max_connections: usize, memory: Arc<Pool>, counters: WaitCounters) -> Arc<Self> {
         Arc::new(Self { slots: Slots::new(max_connections), memory: RequestMemory::new(memory), counters })
     }
 }
 
 /// The open connections of some listeners, with their counters.
 #[derive(Debug)]
-pub struct Connections {
+pub(crate) struct Connections {
     limits: Arc<ConnectionLimits>,
     /// The number of open connections for each protocol.
     open_by_protocol: [AtomicUsize; Protocol::ALL.len()],
@@ -117,7 +117,7 @@ pub struct Connections {
 
 /// The permit of one open connection. Dropping it releases the connection's place and memory.
 #[derive(Debug)]
-pub struct ConnectionPermit {
+pub(crate) struct ConnectionPermit {
     connections: Arc<Connections>,
     memory: Account,
     /// The connection ID, unique within this process.
@@ -128,11 +128,11 @@ pub struct ConnectionPermit {
 impl Connections {
     /// For listeners that share their limits with no others.
     #[cfg(test)]
-    pub fn new(max_connections: usize, max_bytes: usize) -> Arc<Self> {
+    pub(crate) fn new(max_connections: usize, max_bytes: usize) -> Arc<Self> {
         Self::sharing(ConnectionLimits::new(max_connections, Pool::new(max_bytes), WaitCounters::default()))
     }
 
-    pub fn sharing(limits: Arc<ConnectionLimits>) -> Arc<Self> {
+    pub(crate) fn sharing(limits: Arc<ConnectionLimits>) -> Arc<Self> {
         Arc::new(Self {
             limits,
             open_by_protocol: Default::default(),
@@ -144,7 +144,11 @@ impl Connections {
     }
 
     /// Registers the metrics, with labels that name the protocols.
-    pub fn register(self: &Arc<Self>, registry: &Registry, labels: &'static [(&'static str, &'static str)]) {
+    pub(crate) fn register(
+        self: &Arc<Self>,
+        registry: &Registry,
+        labels: &'static [(&'static str, &'static str)],
+    ) {
         let gauge = |name, help, value: fn(&Self) -> usize| {
             let all = Arc::clone(self);
             registry.gauge_fn(name, help, labels, move || value(&all));
@@ -169,7 +173,7 @@ impl Connections {
     }
 
     /// Admits a connection, unless the connection limit is reached.
-    pub fn admit(self: &Arc<Self>, client: Arc<ClientConnection>) -> Option<ConnectionPermit> {
+    pub(crate) fn admit(self: &Arc<Self>, client: Arc<ClientConnection>) -> Option<ConnectionPermit> {
         let memory = self.limits.memory.open_account(Arc::clone(&client));
         let id = memory.id;
         if !self.limits.slots.add(id, &client) {
@@ -183,7 +187,7 @@ impl Connections {
     }
 
     /// A permit that stands for all connections of a listener for the system, which has no connection limit.
-    pub fn for_system(protocol: Protocol, pool: Arc<Pool>) -> ConnectionPermit {
+    pub(crate) fn for_system(protocol: Protocol, pool: Arc<Pool>) -> ConnectionPermit {
         let client = ClientConnection::of_user(protocol, UserId::SYSTEM);
         Self::sharing(ConnectionLimits::new(1, pool, WaitCounters::default()))
             .admit(client)
@@ -197,70 +201,70 @@ impl Connections {
 
     /// Closes all connections that are open now. Those of gRPC and HTTP first complete their requests, which
     /// may be stale reads or admin calls. The others are closed at once, without a reply.
-    pub fn disconnect_all(&self) {
+    pub(crate) fn disconnect_all(&self) {
         std::mem::take(&mut *self.disconnection.lock()).cancel();
     }
 
     /// Completes at the next call of [`Self::disconnect_all`].
-    pub fn disconnection(&self) -> WaitForCancellationFutureOwned {
+    pub(crate) fn disconnection(&self) -> WaitForCancellationFutureOwned {
         // A token of its own, because all connections would share the lock of the common one.
         self.disconnection.lock().child_token().cancelled_owned()
     }
 
     /// The maximum number of open connections.
-    pub fn max_connections(&self) -> usize {
+    pub(crate) fn max_connections(&self) -> usize {
         self.limits.slots.capacity()
     }
 
     /// The number of open connections.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.open_by_protocol.iter().map(|open| open.load(Ordering::Relaxed)).sum()
     }
 
     /// The number of open connections of a protocol.
-    pub fn open_for(&self, protocol: Protocol) -> usize {
+    pub(crate) fn open_for(&self, protocol: Protocol) -> usize {
         self.open_by_protocol[protocol as usize].load(Ordering::Relaxed)
     }
 
     /// The number of connections accepted since the node started.
-    pub fn accepted(&self) -> u64 {
+    pub(crate) fn accepted(&self) -> u64 {
         self.accepted.load(Ordering::Relaxed)
     }
 
     /// The number of connections rejected over the connection limit, or over the share of their user.
-    pub fn rejected(&self) -> u64 {
+    pub(crate) fn rejected(&self) -> u64 {
         self.rejected.load(Ordering::Relaxed)
     }
 
     /// The bytes of the pool that are in use.
-    pub fn reserved_bytes(&self) -> usize {
+    pub(crate) fn reserved_bytes(&self) -> usize {
         self.limits.memory.pool.used()
     }
 
     /// The pool that their memory comes from.
-    pub fn pool(&self) -> &Arc<Pool> {
+    pub(crate) fn pool(&self) -> &Arc<Pool> {
         &self.limits.memory.pool
     }
 
     /// About how much more a client may take for work that could also wait, such as the rest of a pipeline.
-    pub fn spare_bytes(&self, client: &ClientConnection) -> usize {
+    pub(crate) fn spare_bytes(&self, client: &ClientConnection) -> usize {
         self.limits.memory.spare_bytes(client)
     }
 
     /// The maximum of bytes that the connections of one user and protocol may reserve together.
-    pub fn max_bytes(&self) -> usize {
+    pub(crate) fn max_bytes(&self) -> usize {
         self.limits.memory.pool.max_share()
     }
 
     /// The number of reservations rejected over the memory limit.
-    pub fn rejected_reservations(&self) -> u64 {
+    pub(crate) fn rejected_reservations(&self) -> u64 {
         self.rejected_reservations.load(Ordering::Relaxed)
     }
 }
 
 impl ConnectionPermit {
     /// Sets the memory that the connection reserves. On an error the old reservation stays.
-    pub fn reserve(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
         self.memory.resize(bytes).inspect_err(|_| {
             self.connections.rejected_reservations.fetch_add(1, Ordering::Relaxed);
             self.connections.pool().counters.count_rejections(1);
@@ -268,12 +272,12 @@ impl ConnectionPermit {
     }
 
     /// The same without a limit.
-    pub fn reserve_anyway(&mut self, bytes: usize) {
+    pub(crate) fn reserve_anyway(&mut self, bytes: usize) {
         self.memory.force_resize(bytes);
     }
 
     /// The limits and counters that this connection belongs to.
-    pub fn connections(&self) -> &Arc<Connections> {
+    pub(crate) fn connections(&self) -> &Arc<Connections> {
         &self.connections
     }
 }
@@ -287,7 +291,7 @@ impl Drop for ConnectionPermit {
 
 /// Writes some of these bytes, and returns their number. If there are none, flushes the stream and
 /// returns `None`: with TLS, written bytes may still be in a buffer. Cancel safe.
-pub async fn write_or_flush(
+pub(crate) async fn write_or_flush(
     stream: &mut (impl AsyncWrite + Unpin),
     bytes: &[u8],
 ) -> std::io::Result<Option<usize>> {
@@ -298,7 +302,7 @@ pub async fn write_or_flush(
 }
 
 /// Rejects a connection by writing these bytes to it.
-pub fn reject_with(
+pub(crate) fn reject_with(
     message: &'static [u8],
 ) -> impl Fn(Box<dyn Duplex>, Arc<ClientConnection>) -> BoxFuture<'static, ()> {
     move |mut stream, _| {
@@ -312,7 +316,7 @@ pub fn reject_with(
 
 /// Accepts connections until `stop` is cancelled, and runs a handler for each. Connections over the
 /// limit are rejected. Returns when all handlers have ended; they must watch their child of `stop`.
-pub async fn serve<C, F, R>(
+pub(crate) async fn serve<C, F, R>(
     listener: Listener,
     protocol: Protocol,
     connections: Arc<Connections>,

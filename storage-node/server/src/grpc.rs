@@ -29,7 +29,7 @@ use self::gate::{Audience, Gate};
 use crate::connections::MemoryLimitReached;
 
 mod admin;
-pub mod connection;
+pub(crate) mod connection;
 mod decoded_size;
 mod gate;
 mod gzip;
@@ -56,7 +56,7 @@ const PREFIX_BYTES: usize = 5;
 type GatedServer = Router<Stack<Gate, Identity>>;
 
 /// Serves the services `KV` and `Admin` and these others to clients, until `stop` and the end of their calls.
-pub fn serve_clients<I: Stream<Item = io::Result<AdmittedStream>>>(
+pub(crate) fn serve_clients<I: Stream<Item = io::Result<AdmittedStream>>>(
     node: &Arc<Node>,
     others: Routes,
     incoming: I,
@@ -67,12 +67,12 @@ pub fn serve_clients<I: Stream<Item = io::Result<AdmittedStream>>>(
 }
 
 /// A server with the same services for a listener that only the owner of this node can connect to.
-pub fn system_server(node: &Arc<Node>) -> GatedServer {
+pub(crate) fn system_server(node: &Arc<Node>) -> GatedServer {
     with_gate(builder(), node, Audience::Owner)
 }
 
 /// A server for other nodes. It has `Admin` for the operator, which has a certificate as the nodes have.
-pub fn peer_server(node: &Arc<Node>, peers: PeerService) -> GatedServer {
+pub(crate) fn peer_server(node: &Arc<Node>, peers: PeerService) -> GatedServer {
     with_gate(rpc::server(), node, Audience::Peers).add_service(rpc::service(peers))
 }
 

@@ -31,10 +31,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connections::{self, Connections, Listener};
 
-pub mod authentication;
-pub mod connection;
+pub(crate) mod authentication;
+pub(crate) mod connection;
 pub mod console;
-pub mod hosts;
+pub(crate) mod hosts;
 pub mod rest;
 pub mod session;
 
@@ -45,7 +45,7 @@ mod tests;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The readiness of a node.
-pub trait Health: Send + Sync + 'static {
+pub(crate) trait Health: Send + Sync + 'static {
     /// Succeeds if the node can serve clients. The error says in plain words why it cannot.
     fn ready(&self) -> Result<(), String>;
 }
@@ -65,7 +65,7 @@ struct ProbeState {
 }
 
 /// The routes of the probes and of `/metrics`, also under the names that Spring Boot has for them.
-pub fn router(
+pub(crate) fn router(
     health: Arc<dyn Health>,
     metrics: Arc<Metrics>,
     pacer: Arc<Pacer>,
@@ -95,7 +95,7 @@ const OVERLOADED_RESPONSE: &[u8] =
 ///
 /// A connection over the limit may still send one request to `probes`, so that Kubernetes does not
 /// take a busy node for dead. Requests to host names that are not allowed are rejected.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: Listener,
     routers: Routers,
     allowed: AllowedHosts,
@@ -107,7 +107,7 @@ pub async fn serve(
 
 /// The two steps in which an HTTP listener ends.
 #[derive(Debug, Clone, Default)]
-pub struct Shutdown {
+pub(crate) struct Shutdown {
     /// Once this is cancelled, each response closes its connection. So clients move to other nodes
     /// without a failed request.
     pub leaving: CancellationToken,
@@ -117,7 +117,7 @@ pub struct Shutdown {
 
 /// The routers of an HTTP listener.
 #[derive(Debug, Clone)]
-pub struct Routers {
+pub(crate) struct Routers {
     /// For admitted connections.
     pub admitted: Router,
     /// For connections over the limit.

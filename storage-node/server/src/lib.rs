@@ -8,14 +8,14 @@
 //! ```
 
 pub mod basic_authentication;
-pub mod channels;
-pub mod connection_memory;
+mod channels;
+mod connection_memory;
 pub mod connections;
-pub mod grpc;
+mod grpc;
 pub mod http;
-pub mod operations;
+mod operations;
 mod readiness;
-pub mod redis_calls;
+mod redis_calls;
 pub mod resp;
 pub mod servers;
 pub mod text;

@@ -21,14 +21,14 @@ use tempfile::TempDir;
 use crate::Operations;
 
 /// It only ends hangs.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// The name of the user.
-pub const USER: &str = "ann";
+pub(crate) const USER: &str = "ann";
 /// The secret of the user.
-pub const SECRET: &str = "marked-secret";
+pub(crate) const SECRET: &str = "marked-secret";
 
 /// Starts a node that belongs to no cluster.
-pub async fn start_node(folder: &TempDir) -> Arc<Node> {
+pub(crate) async fn start_node(folder: &TempDir) -> Arc<Node> {
     // The first one decides how all nodes of this process connect. Tests may make this node require
     // TLS, and other nodes must still connect.
     drop(tls_without_certificates());
@@ -46,7 +46,7 @@ pub async fn start_node(folder: &TempDir) -> Arc<Node> {
 }
 
 /// Starts a cluster of one node, with a table.
-pub async fn start_cluster(folder: &TempDir, table: &str, partitions: u32) -> Arc<Node> {
+pub(crate) async fn start_cluster(folder: &TempDir, table: &str, partitions: u32) -> Arc<Node> {
     let node = start_node(folder).await;
     node.create().await.unwrap();
     let table = CreateTableRequest {
@@ -61,14 +61,14 @@ pub async fn start_cluster(folder: &TempDir, table: &str, partitions: u32) -> Ar
 }
 
 /// Access control that knows the user.
-pub fn access_with_user() -> Arc<AccessControl> {
+pub(crate) fn access_with_user() -> Arc<AccessControl> {
     let access = AccessControl::new(SecurityMode::Required);
     add_user(&access);
     access
 }
 
 /// Requires security, and adds the user, who may do everything.
-pub fn add_user(access: &AccessControl) {
+pub(crate) fn add_user(access: &AccessControl) {
     let user = User {
         name: USER.to_owned(),
         grants: vec![Grant { rights: vec![Right::Admin.into()], ..Grant::default() }],
@@ -80,12 +80,12 @@ pub fn add_user(access: &AccessControl) {
 }
 
 /// Stores the user in the cluster of a node. It has only the keys with this prefix.
-pub async fn add_user_with_prefix(node: &Arc<Node>, table: &str, prefix: &'static str) {
+pub(crate) async fn add_user_with_prefix(node: &Arc<Node>, table: &str, prefix: &'static str) {
     add_user_with_prefixes(node, &[(table, prefix)]).await;
 }
 
 /// The same with several tables and prefixes. They replace earlier ones.
-pub async fn add_user_with_prefixes(node: &Arc<Node>, prefixes: &[(&str, &'static str)]) {
+pub(crate) async fn add_user_with_prefixes(node: &Arc<Node>, prefixes: &[(&str, &'static str)]) {
     let grant = |(table, prefix): &(&str, &'static str)| {
         let rights = vec![Right::Read.into(), Right::Write.into()];
         Grant { table: (*table).to_owned(), prefix: (*prefix).into(), rights }
@@ -94,7 +94,7 @@ pub async fn add_user_with_prefixes(node: &Arc<Node>, prefixes: &[(&str, &'stati
 }
 
 /// Stores the user in the cluster of a node.
-pub async fn add_user_with_grants(node: &Arc<Node>, grants: Vec<Grant>) {
+pub(crate) async fn add_user_with_grants(node: &Arc<Node>, grants: Vec<Grant>) {
     let user = PutUserRequest {
         name: USER.to_owned(),
         grants: Some(Grants { grants: grants.clone() }),
@@ -114,11 +114,11 @@ fn credential() -> Credential {
 }
 
 /// Drops all users. Security stays required.
-pub fn drop_users(access: &AccessControl) {
+pub(crate) fn drop_users(access: &AccessControl) {
     access.update(AccessPolicy { mode: SecurityMode::Required, ..AccessPolicy::default() });
 }
 
 /// TLS without certificates, so that a listener serves plain connections.
-pub fn tls_without_certificates() -> Arc<Tls> {
+pub(crate) fn tls_without_certificates() -> Arc<Tls> {
     Tls::start(Path::new("/nonexistent"), AccessControl::new(SecurityMode::Open))
 }

@@ -18,7 +18,7 @@ use runtime::observability::Protocol;
 use runtime::security::access::{Action, Caller};
 
 /// The wait of a large request until it may be read.
-pub type PendingTurn = BoxFuture<'static, Option<RequestTurn>>;
+pub(crate) type PendingTurn = BoxFuture<'static, Option<RequestTurn>>;
 
 /// The operations of a node, for the requests of one protocol and one caller.
 #[derive(Clone)]
@@ -43,37 +43,37 @@ impl Operations {
 
     /// The same operations for the client of a connection.
     #[must_use]
-    pub fn with_client(self, client: ClientPresence) -> Self {
+    pub(crate) fn with_client(self, client: ClientPresence) -> Self {
         Self { client: Some(client), ..self }
     }
 
     /// Whether no further attempt may begin: the client has left, or this node accepts no more requests.
-    pub fn is_abandoned(&self) -> bool {
+    pub(crate) fn is_abandoned(&self) -> bool {
         self.client.as_ref().is_some_and(ClientPresence::has_left)
             || self.member().is_ok_and(|member| member.router.in_flight.is_closed())
     }
 
     /// The caller of the requests.
-    pub fn caller(&self) -> &Caller {
+    pub(crate) fn caller(&self) -> &Caller {
         &self.caller
     }
 
-    pub fn node(&self) -> &Arc<Node> {
+    pub(crate) fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
     /// The protocol of the requests.
-    pub fn protocol(&self) -> Protocol {
+    pub(crate) fn protocol(&self) -> Protocol {
         self.protocol
     }
 
     /// The node as a member of its cluster. Fails while the node belongs to no cluster.
-    pub fn member(&self) -> Result<Arc<Member>, Failure> {
+    pub(crate) fn member(&self) -> Result<Arc<Member>, Failure> {
         self.node.member()
     }
 
     /// Fails if the node belongs to a cluster, but cannot use its data.
-    pub fn check_data(&self) -> Result<(), Failure> {
+    pub(crate) fn check_data(&self) -> Result<(), Failure> {
         self.node.check_data()
     }
 
@@ -84,19 +84,23 @@ impl Operations {
     }
 
     /// Admits a request that reads no keys.
-    pub fn admit(&self, action: Action<'_>) -> Result<Permit, Failure> {
+    pub(crate) fn admit(&self, action: Action<'_>) -> Result<Permit, Failure> {
         self.node.admission.authorize(self.protocol, &self.caller, action)?.admit_without_quota()
     }
 
     /// The wait until a large request for a table may be read. Fails if the caller has no right on the table.
-    pub fn await_turn(&self, table: &str, bytes: usize) -> Result<PendingTurn, Failure> {
+    pub(crate) fn await_turn(&self, table: &str, bytes: usize) -> Result<PendingTurn, Failure> {
         let authorized =
             self.node.admission.authorize(self.protocol, &self.caller, Action::UseTable(table))?;
         Ok(authorized.await_turn(table, bytes).boxed())
     }
 
     /// Starts an operation: see [`router::Router::begin`].
-    pub fn begin(&self, context: &Context, kind: OperationKind) -> BoxFuture<'static, OperationResult> {
+    pub(crate) fn begin(
+        &self,
+        context: &Context,
+        kind: OperationKind,
+    ) -> BoxFuture<'static, OperationResult> {
         match self.member() {
             Ok(member) => member.router.begin(context, kind),
             Err(failure) => std::future::ready(failure.into()).boxed(),
@@ -104,7 +108,7 @@ impl Operations {
     }
 
     /// Executes an operation: a read, a write, a batch or a transaction.
-    pub async fn run<O: TypedOperation>(
+    pub(crate) async fn run<O: TypedOperation>(
         &self,
         context: &Context,
         operation: O,
@@ -113,12 +117,20 @@ impl Operations {
     }
 
     /// Returns one page of a scan.
-    pub async fn scan(&self, context: &Context, request: &ScanRequest) -> Result<ScanResponse, Failure> {
+    pub(crate) async fn scan(
+        &self,
+        context: &Context,
+        request: &ScanRequest,
+    ) -> Result<ScanResponse, Failure> {
         Ok(self.member()?.router.read_page(context, request).await?.into())
     }
 
     /// Returns one page of an index query.
-    pub async fn query(&self, context: &Context, request: &QueryRequest) -> Result<QueryResponse, Failure> {
+    pub(crate) async fn query(
+        &self,
+        context: &Context,
+        request: &QueryRequest,
+    ) -> Result<QueryResponse, Failure> {
         self.member()?.router.read_page(context, request).await
     }
 

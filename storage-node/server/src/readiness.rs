@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const CHECKS_UNTIL_DISCONNECT: u64 = 28;
 
 /// Runs until the node begins to shut down.
-pub async fn follow(node: Arc<Node>, reporter: HealthReporter, connections: Vec<Arc<Connections>>) {
+pub(crate) async fn follow(node: Arc<Node>, reporter: HealthReporter, connections: Vec<Arc<Connections>>) {
     let mut previous = None;
     let mut cut_off_checks = 0_u64;
     loop {
@@ -50,7 +50,7 @@ pub async fn follow(node: Arc<Node>, reporter: HealthReporter, connections: Vec<
 }
 
 /// Sets the health of the whole server, and of the service `KV`. `Admin` is needed most when they fail.
-pub async fn report(reporter: &HealthReporter, is_ready: bool) {
+pub(crate) async fn report(reporter: &HealthReporter, is_ready: bool) {
     let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
     for service in ["", SERVICE_NAME] {
         reporter.set_service_status(service, status).await;

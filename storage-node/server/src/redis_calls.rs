@@ -25,12 +25,12 @@ use crate::connections::MemoryLimitReached;
 mod reply_parser;
 
 /// The most bytes in a command or transaction that runs as one. It must fit into a message between nodes.
-pub const MAX_REQUEST_BYTES: usize = state_machine::sizes::MAX_WRITTEN_BYTES;
+pub(crate) const MAX_REQUEST_BYTES: usize = state_machine::sizes::MAX_WRITTEN_BYTES;
 /// The most keys of a command. Each takes a few hundred bytes until the command is executed.
 const MAX_COMMAND_KEYS: usize = 100_000;
 
 /// Runs one command atomically. `reserve` gets the memory that a large reply needs, before it is parsed.
-pub async fn run(
+pub(crate) async fn run(
     operations: &Operations,
     context: &Context,
     CommandRequest { table, arguments: words, request_id, sequence }: CommandRequest,
@@ -69,7 +69,12 @@ pub async fn run(
 }
 
 /// Checks the rights of the caller and the keys of a command, before any part of it is executed.
-pub fn check(operations: &Operations, table: &str, spec: &Spec, words: &[Bytes]) -> Result<(), Failure> {
+pub(crate) fn check(
+    operations: &Operations,
+    table: &str,
+    spec: &Spec,
+    words: &[Bytes],
+) -> Result<(), Failure> {
     let keys = spec.keys.of(words);
     if matches!(operations.caller(), Caller::User(_)) {
         operations.node().access.check_command(operations.protocol(), operations.caller(), table, words)?;
@@ -86,13 +91,13 @@ pub fn check(operations: &Operations, table: &str, spec: &Spec, words: &[Bytes])
 }
 
 /// Fails if a key lacks its value, as in MSET. In a transaction of Redis, only this command fails.
-pub fn check_pairs(spec: &Spec, words: &[Bytes]) -> redis_commands::Result<()> {
+pub(crate) fn check_pairs(spec: &Spec, words: &[Bytes]) -> redis_commands::Result<()> {
     let lacks_value = matches!(spec.keys, Keys::Range(_, _, 2)) && words.len().is_multiple_of(2);
     if lacks_value { Err(redis_commands::Error::arity(spec.name)) } else { Ok(()) }
 }
 
 /// The size of a command in a request.
-pub fn size_of_words(words: &[Bytes]) -> usize {
+pub(crate) fn size_of_words(words: &[Bytes]) -> usize {
     words.iter().map(|word| word.len() + 5).sum()
 }
 

@@ -35,12 +35,12 @@ mod cluster;
 mod command_batch;
 mod command_recorder;
 mod command_statistics;
-pub mod command_table;
+pub(crate) mod command_table;
 mod config;
 mod connection;
 mod cursors;
 mod databases;
-pub mod errors;
+pub(crate) mod errors;
 mod info;
 mod key_counts;
 mod random_keys;
@@ -68,7 +68,7 @@ const MAX_CLIENTS_REACHED: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// State that all Redis listeners of a node share.
 #[derive(Clone)]
-pub struct Shared {
+pub(crate) struct Shared {
     connections: Arc<Connections>,
     clients: Arc<Clients>,
     random_keys: Arc<RandomKeys>,
@@ -79,7 +79,7 @@ pub struct Shared {
 
 impl Shared {
     /// Creates the state. Other protocols may count their connections in `connections` too.
-    pub fn new(connections: Arc<Connections>) -> Self {
+    pub(crate) fn new(connections: Arc<Connections>) -> Self {
         Self {
             connections,
             clients: Arc::default(),
@@ -102,7 +102,7 @@ impl Shared {
 
 /// The server for one Redis listener.
 #[derive(Clone)]
-pub struct RespServer {
+pub(crate) struct RespServer {
     operations: Operations,
     shared: Shared,
     /// The listen address, as INFO, CONFIG GET and CLIENT LIST report it.
@@ -111,7 +111,7 @@ pub struct RespServer {
 
 impl RespServer {
     /// Creates a server that serves every key, or redirects clients for `Protocol::RedisCluster`.
-    pub fn new(node: Arc<Node>, protocol: Protocol, shared: Shared, listen_address: String) -> Self {
+    pub(crate) fn new(node: Arc<Node>, protocol: Protocol, shared: Shared, listen_address: String) -> Self {
         shared.clients.share_through(&node);
         Self { operations: Operations::new(node, protocol), shared, listen_address }
     }
@@ -132,7 +132,7 @@ impl RespServer {
     }
 
     /// Serves connections until `stop` is cancelled.
-    pub async fn serve(self, listener: Listener, stop: CancellationToken) {
+    pub(crate) async fn serve(self, listener: Listener, stop: CancellationToken) {
         let protocol = self.operations.protocol();
         let connections = Arc::clone(&self.shared.connections);
         let handle = move |stream, permit, stop| connection::serve(self.clone(), stream, permit, stop);

@@ -31,15 +31,15 @@ use self::store::ClientStore;
 use crate::Operations;
 use crate::connections::{self, ConnectionPermit, Connections, Listener};
 
-pub mod cluster;
+pub(crate) mod cluster;
 pub mod command;
-pub mod connection;
-pub mod json_escapes;
+pub(crate) mod connection;
+pub(crate) mod json_escapes;
 pub mod line;
-pub mod pipeline;
-pub mod range;
-pub mod response;
-pub mod store;
+pub(crate) mod pipeline;
+pub(crate) mod range;
+pub(crate) mod response;
+pub(crate) mod store;
 
 #[cfg(test)]
 mod tests;
@@ -49,7 +49,7 @@ const LINE_OVERHEAD_BYTES: usize = 4 << 10;
 
 impl Limits {
     /// The limits from the node's configuration.
-    pub fn from_config(config: &NodeConfig) -> Self {
+    pub(crate) fn from_config(config: &NodeConfig) -> Self {
         let timeout = config.connection_idle_timeout;
         Self {
             // The largest batch fits. A single key or value that is too long is rejected later,
@@ -62,7 +62,7 @@ impl Limits {
 }
 
 /// Serves connections until `stop` is cancelled. Lines that have arrived still get a response.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: Listener,
     operations: Operations,
     connections: Arc<Connections>,

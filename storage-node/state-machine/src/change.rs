@@ -138,7 +138,7 @@ impl StoredChange {
     }
 
     /// Frees the tree nodes of a collection, which watchers do not need.
-    pub fn drop_tree_nodes(&mut self) {
+    pub(crate) fn drop_tree_nodes(&mut self) {
         if let ChangeKind::Put { key, item, tree_nodes, .. } = &mut self.kind
             && item.collection().is_some()
         {
@@ -316,7 +316,7 @@ fn take_tree_nodes(bytes: &mut Bytes) -> Result<Vec<TreeNodeChange>, BadChanges>
 #[derive(Debug, Clone)]
 pub struct ChangeRef {
     /// The bucket of the key.
-    pub bucket: Bucket,
+    pub(crate) bucket: Bucket,
     set: Arc<ChangeSet>,
     at: usize,
 }
@@ -352,12 +352,12 @@ impl ChangeRef {
     }
 
     /// The partition's clock at the time of the change.
-    pub fn clock_ms(&self) -> u64 {
+    pub(crate) fn clock_ms(&self) -> u64 {
         self.set.clock_ms
     }
 
     /// The revision of the last change of the same entry.
-    pub fn entry_end(&self) -> u64 {
+    pub(crate) fn entry_end(&self) -> u64 {
         self.set.entry_end
     }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
 
 /// A smaller record is always written as a whole.
-pub const MIN_RECORD_BYTES: usize = 512;
+pub(crate) const MIN_RECORD_BYTES: usize = 512;
 /// A delta has at most this part of the size of its record.
 const MAX_SIZE_DIVISOR: usize = 3;
 /// Fewer equal bytes are not worth a further splice.
@@ -70,7 +70,7 @@ impl Delta {
     ///
     /// Each read applies all deltas since then. Nothing counts them, so a random number decides. On average, they
     /// cost as much as the record.
-    pub fn for_tree_node(self, random: u64) -> Option<Bytes> {
+    pub(crate) fn for_tree_node(self, random: u64) -> Option<Bytes> {
         let cost = READ_COST_BYTES + self.encoded.len() + self.moved_bytes / MOVED_BYTES_PER_COST;
         let writes_per_tree_node = (self.record_bytes / cost).max(1) as u64;
         (self.record_bytes <= MAX_TREE_NODE_BYTES && !random.is_multiple_of(writes_per_tree_node))
@@ -92,7 +92,7 @@ impl Delta {
 }
 
 /// Applies deltas to a record. None: they do not fit.
-pub fn apply(record: &[u8], deltas: &[&[u8]]) -> Option<Vec<u8>> {
+pub(crate) fn apply(record: &[u8], deltas: &[&[u8]]) -> Option<Vec<u8>> {
     let mut changed =
         Vec::with_capacity(record.len() + deltas.iter().map(|delta| delta.len()).sum::<usize>());
     changed.extend_from_slice(record);

@@ -70,17 +70,17 @@ impl Changes {
     }
 
     /// The number of changes.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.changes.len()
     }
 
     /// Drops the changes after the first `count` ones. Their bytes still count.
-    pub fn truncate(&mut self, count: usize) {
+    pub(crate) fn truncate(&mut self, count: usize) {
         self.changes.truncate(count);
     }
 
     /// Appends other changes.
-    pub fn append(&mut self, mut others: Self) {
+    pub(crate) fn append(&mut self, mut others: Self) {
         self.bytes += others.bytes;
         self.changes.append(&mut others.changes);
     }

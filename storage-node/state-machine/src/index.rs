@@ -13,9 +13,8 @@ pub mod bounds;
 pub mod definition;
 pub mod extract;
 pub mod plan;
-pub mod timestamp;
+pub(crate) mod timestamp;
 pub mod value;
 
-pub use bounds::ValueRange;
+pub(crate) use bounds::ValueRange;
 pub use definition::Definition;
-pub use value::Value;

@@ -78,7 +78,7 @@ impl StoredItem {
     }
 
     /// The header of a collection. None for a string.
-    pub fn collection(&self) -> Option<Header> {
+    pub(crate) fn collection(&self) -> Option<Header> {
         self.content.is_collection().then(|| Header::of(&self.value).unwrap_or_default())
     }
 
@@ -88,12 +88,12 @@ impl StoredItem {
     }
 
     /// Whether it has other records, which must be deleted with it.
-    pub fn has_tree_nodes_or_deadline(&self) -> bool {
+    pub(crate) fn has_tree_nodes_or_deadline(&self) -> bool {
         self.expires_at_ms > 0 || self.tree_node_count() > 0
     }
 
     /// The value as other APIs, indexes and filters see it. That of a collection is empty.
-    pub fn visible_value(&self) -> &[u8] {
+    pub(crate) fn visible_value(&self) -> &[u8] {
         if self.collection().is_some() { &[] } else { &self.value }
     }
 
@@ -126,13 +126,13 @@ impl StoredItem {
     }
 
     /// The length of the value, or the number of elements of a collection.
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.collection().map_or(self.value.len() as u64, |header| header.length)
     }
 }
 
 /// Whether something with this deadline has expired by this clock.
-pub fn is_due(expires_at_ms: u64, clock_ms: u64) -> bool {
+pub(crate) fn is_due(expires_at_ms: u64, clock_ms: u64) -> bool {
     expires_at_ms > 0 && expires_at_ms <= clock_ms
 }
 

@@ -33,7 +33,7 @@ use sha2::{Digest as _, Sha256};
 pub const PREFIX_BYTES: usize = 4 + 2 + 1;
 /// The tree nodes of a longer key have its digest. RocksDB keeps the bounds of all range deletions in memory, so these
 /// must be small beside the data that they delete.
-pub const MAX_OWNER_BYTES: usize = 128;
+pub(crate) const MAX_OWNER_BYTES: usize = 128;
 const ITEM: u8 = 1;
 const EXPIRY: u8 = 2;
 const CHANGES: u8 = 3;
@@ -88,7 +88,7 @@ pub struct KeyRange {
 
 /// The same range of keys in each of several buckets.
 #[derive(Debug, Clone)]
-pub struct MultiBucketRange {
+pub(crate) struct MultiBucketRange {
     /// The table.
     pub table: TableId,
     /// The buckets.
@@ -99,7 +99,7 @@ pub struct MultiBucketRange {
 
 impl MultiBucketRange {
     /// The range in each bucket.
-    pub fn in_each_bucket(&self) -> Vec<KeyRange> {
+    pub(crate) fn in_each_bucket(&self) -> Vec<KeyRange> {
         let bound = |bucket, key: &Bytes| join(self.table, bucket, key);
         let KeyRange { start, end } = &self.keys;
         self.buckets
@@ -111,13 +111,13 @@ impl MultiBucketRange {
 
 impl KeyRange {
     /// Whether no key can be in the range.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.start >= self.end
     }
 
     /// A range in one bucket, without the table and the bucket.
     #[must_use]
-    pub fn within_bucket(&self) -> Self {
+    pub(crate) fn within_bucket(&self) -> Self {
         let bound = |key: &Bytes| key.slice_ref(within_bucket(key));
         Self { start: bound(&self.start), end: bound(&self.end) }
     }
@@ -163,12 +163,12 @@ pub fn split(key: &[u8]) -> Option<(TableId, Bucket, &[u8])> {
 }
 
 /// The inverse of [`split`].
-pub fn join(table: TableId, bucket: Bucket, rest: &[u8]) -> Bytes {
+pub(crate) fn join(table: TableId, bucket: Bucket, rest: &[u8]) -> Bytes {
     [&table.0.to_be_bytes()[..], &bucket.0.to_be_bytes(), rest].concat().into()
 }
 
 /// A key without its table and its bucket. It determines the order of scans and queries.
-pub fn within_bucket(key: &[u8]) -> &[u8] {
+pub(crate) fn within_bucket(key: &[u8]) -> &[u8] {
     key.get(PREFIX_BYTES - 1..).unwrap_or_default()
 }
 
@@ -261,7 +261,7 @@ pub fn due_by(table: TableId, bucket: Bucket, expires_at_ms: u64) -> KeyRange {
 
 /// A bucket's expiry index between two deadlines, both included. The range is empty if the second
 /// is earlier.
-pub fn due_between(table: TableId, bucket: Bucket, from_ms: u64, expires_at_ms: u64) -> KeyRange {
+pub(crate) fn due_between(table: TableId, bucket: Bucket, from_ms: u64, expires_at_ms: u64) -> KeyRange {
     let start = expiry(table, bucket, from_ms, b"");
     let end = match expires_at_ms.checked_add(1) {
         Some(after) => expiry(table, bucket, after, b""),
@@ -271,13 +271,13 @@ pub fn due_between(table: TableId, bucket: Bucket, from_ms: u64, expires_at_ms: 
 }
 
 /// The deadline and the user's key in an entry of the expiry index.
-pub fn parse_expiry(entry: &[u8]) -> Option<(u64, &[u8])> {
+pub(crate) fn parse_expiry(entry: &[u8]) -> Option<(u64, &[u8])> {
     let (deadline, key) = entry.get(PREFIX_BYTES..)?.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*deadline), key))
 }
 
 /// The changes of an entry to a bucket, by the last revision of these changes.
-pub fn changes(table: TableId, bucket: Bucket, last_revision: u64) -> Bytes {
+pub(crate) fn changes(table: TableId, bucket: Bucket, last_revision: u64) -> Bytes {
     let mut out = head(table.0, bucket.0, CHANGES, 8);
     out.put_u64(last_revision);
     out.freeze()
@@ -291,7 +291,7 @@ pub fn changes_after(table: TableId, bucket: Bucket, revision: u64) -> KeyRange 
 }
 
 /// The changes to a bucket up to a revision, which is included.
-pub fn changes_up_to(table: TableId, bucket: Bucket, revision: u64) -> KeyRange {
+pub(crate) fn changes_up_to(table: TableId, bucket: Bucket, revision: u64) -> KeyRange {
     let KeyRange { start: end, .. } = changes_after(table, bucket, revision);
     KeyRange { start: head(table.0, bucket.0, CHANGES, 0).freeze(), end }
 }
@@ -302,7 +302,7 @@ pub fn is_change_record(key: &[u8]) -> bool {
 }
 
 /// The stored response for a request id.
-pub fn request_id(table: TableId, bucket: Bucket, period: u64, id: &[u8]) -> Bytes {
+pub(crate) fn request_id(table: TableId, bucket: Bucket, period: u64, id: &[u8]) -> Bytes {
     let mut out = head(table.0, bucket.0, REQUEST_ID, 8 + id.len());
     out.put_u64(period);
     out.put_slice(id);
@@ -310,7 +310,7 @@ pub fn request_id(table: TableId, bucket: Bucket, period: u64, id: &[u8]) -> Byt
 }
 
 /// The request ids of a bucket from before a period.
-pub fn request_ids_before(table: TableId, bucket: Bucket, period: u64) -> KeyRange {
+pub(crate) fn request_ids_before(table: TableId, bucket: Bucket, period: u64) -> KeyRange {
     KeyRange { start: request_id(table, bucket, 0, b""), end: request_id(table, bucket, period, b"") }
 }
 
@@ -322,7 +322,7 @@ fn index_head(table: TableId, bucket: Bucket, index: u32, part: u8, room: usize)
 }
 
 /// The entry of an item in an index of its bucket.
-pub fn index_entry(table: TableId, bucket: Bucket, index: u32, value: &[u8], key: &[u8]) -> Bytes {
+pub(crate) fn index_entry(table: TableId, bucket: Bucket, index: u32, value: &[u8], key: &[u8]) -> Bytes {
     let mut out = index_head(table, bucket, index, INDEX_ENTRY, value.len() + key.len());
     out.put_slice(value);
     out.put_slice(key);
@@ -330,24 +330,30 @@ pub fn index_entry(table: TableId, bucket: Bucket, index: u32, value: &[u8], key
 }
 
 /// The value and the user's key in an index entry, without a separator.
-pub fn parse_index_entry(entry: &[u8]) -> &[u8] {
+pub(crate) fn parse_index_entry(entry: &[u8]) -> &[u8] {
     entry.get(PREFIX_BYTES + 5..).unwrap_or_default()
 }
 
 /// The entries of an index in a bucket between two encoded positions.
-pub fn index_entries(table: TableId, bucket: Bucket, index: u32, start: &[u8], end: &[u8]) -> KeyRange {
+pub(crate) fn index_entries(
+    table: TableId,
+    bucket: Bucket,
+    index: u32,
+    start: &[u8],
+    end: &[u8],
+) -> KeyRange {
     let bound = |value| index_entry(table, bucket, index, value, b"");
     KeyRange { start: bound(start), end: bound(end) }
 }
 
 /// All entries of an index in a bucket.
-pub fn all_index_entries(table: TableId, bucket: Bucket, index: u32) -> KeyRange {
+pub(crate) fn all_index_entries(table: TableId, bucket: Bucket, index: u32) -> KeyRange {
     let bound = |part| index_head(table, bucket, index, part, 0).freeze();
     KeyRange { start: bound(INDEX_ENTRY), end: bound(INDEX_ENTRY + 1) }
 }
 
 /// The claim on a unique value. It holds the key that owns the value within its `{tag}`.
-pub fn index_claim(table: TableId, bucket: Bucket, index: u32, tag: &[u8], value: &[u8]) -> Bytes {
+pub(crate) fn index_claim(table: TableId, bucket: Bucket, index: u32, tag: &[u8], value: &[u8]) -> Bytes {
     let mut out = index_head(table, bucket, index, INDEX_CLAIM, 2 + tag.len() + value.len());
     out.put_u16(u16::try_from(tag.len()).unwrap_or(u16::MAX));
     out.put_slice(tag);
@@ -356,14 +362,14 @@ pub fn index_claim(table: TableId, bucket: Bucket, index: u32, tag: &[u8], value
 }
 
 /// All entries and claims of an index in a bucket.
-pub fn index_of(table: TableId, bucket: Bucket, index: u32) -> KeyRange {
+pub(crate) fn index_of(table: TableId, bucket: Bucket, index: u32) -> KeyRange {
     let start = index_head(table, bucket, index, 0, 0).freeze();
     let end = index_head(table, bucket, index, u8::MAX, 0).freeze();
     KeyRange { start, end }
 }
 
 /// All entries and claims of all indexes in a bucket.
-pub fn indexes_of(table: TableId, bucket: Bucket) -> KeyRange {
+pub(crate) fn indexes_of(table: TableId, bucket: Bucket) -> KeyRange {
     KeyRange {
         start: head(table.0, bucket.0, INDEX, 0).freeze(),
         end: head(table.0, bucket.0, INDEX + 1, 0).freeze(),
@@ -414,7 +420,11 @@ pub fn session(group: PartitionId, client: &[u8; 16]) -> Bytes {
 }
 
 /// The record of a single response in a session. It follows the record of the session.
-pub fn session_response(group: PartitionId, client: &[u8; 16], (sequence, batch_index): (u64, u32)) -> Bytes {
+pub(crate) fn session_response(
+    group: PartitionId,
+    client: &[u8; 16],
+    (sequence, batch_index): (u64, u32),
+) -> Bytes {
     let mut out = BytesMut::from(session(group, client).as_ref());
     out.put_u64(sequence);
     out.put_u32(batch_index);
@@ -422,42 +432,42 @@ pub fn session_response(group: PartitionId, client: &[u8; 16], (sequence, batch_
 }
 
 /// The client in the key of a session or of a response.
-pub fn session_client(key: &[u8]) -> Option<[u8; 16]> {
+pub(crate) fn session_client(key: &[u8]) -> Option<[u8; 16]> {
     key.get(PREFIX_BYTES + 9..)?.first_chunk().copied()
 }
 
 /// The sequence number and the batch index in the key of a response. None: it is the key of a session.
-pub fn session_write(key: &[u8]) -> Option<(u64, u32)> {
+pub(crate) fn session_write(key: &[u8]) -> Option<(u64, u32)> {
     let (sequence, batch_index) = key.get(PREFIX_BYTES + 9 + 16..)?.split_first_chunk()?;
     Some((u64::from_be_bytes(*sequence), u32::from_be_bytes(batch_index.try_into().ok()?)))
 }
 
 /// All sessions of a group.
-pub fn sessions_of(group: PartitionId) -> KeyRange {
+pub(crate) fn sessions_of(group: PartitionId) -> KeyRange {
     all_of(group, GroupRecord::Session)
 }
 
 /// The progress of a group with an index.
-pub fn index_record(group: PartitionId, index: u32) -> Bytes {
+pub(crate) fn index_record(group: PartitionId, index: u32) -> Bytes {
     let mut out = BytesMut::from(group_record(group, GroupRecord::Index).as_ref());
     out.put_u32(index);
     out.freeze()
 }
 
 /// The mark with the size of a group's history at a revision.
-pub fn history_mark(group: PartitionId, revision: u64) -> Bytes {
+pub(crate) fn history_mark(group: PartitionId, revision: u64) -> Bytes {
     let mut out = BytesMut::from(group_record(group, GroupRecord::HistoryMark).as_ref());
     out.put_u64(revision);
     out.freeze()
 }
 
 /// The revision in the key of a mark.
-pub fn history_mark_revision(key: &[u8]) -> Option<u64> {
+pub(crate) fn history_mark_revision(key: &[u8]) -> Option<u64> {
     key.get(PREFIX_BYTES + 9..)?.try_into().ok().map(u64::from_be_bytes)
 }
 
 /// All marks of a group.
-pub fn history_marks_of(group: PartitionId) -> KeyRange {
+pub(crate) fn history_marks_of(group: PartitionId) -> KeyRange {
     all_of(group, GroupRecord::HistoryMark)
 }
 
@@ -469,7 +479,7 @@ fn all_of(group: PartitionId, record: GroupRecord) -> KeyRange {
 }
 
 /// The key of the same record of another group; `None` if the key is not that of a group's record.
-pub fn record_of_another(key: &[u8], group: PartitionId) -> Option<Bytes> {
+pub(crate) fn record_of_another(key: &[u8], group: PartitionId) -> Option<Bytes> {
     let record = key.get(PREFIX_BYTES + 8..).filter(|record| !record.is_empty())?;
     let mut out = head(RESERVED_TABLE, 0, GROUP, 8 + record.len());
     out.put_u64(group.0);
@@ -478,7 +488,7 @@ pub fn record_of_another(key: &[u8], group: PartitionId) -> Option<Bytes> {
 }
 
 /// The kind of a group's record, see [`GroupRecord`].
-pub fn record_kind(key: &[u8]) -> Option<u8> {
+pub(crate) fn record_kind(key: &[u8]) -> Option<u8> {
     key.get(PREFIX_BYTES + 8).copied()
 }
 

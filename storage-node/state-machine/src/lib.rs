@@ -21,9 +21,9 @@ pub mod keys;
 pub mod membership;
 pub mod memory;
 pub mod partition;
-pub mod position;
+mod position;
 pub mod sizes;
-pub mod tree_nodes;
+mod tree_nodes;
 pub mod watch;
 
 pub use position::LogPosition;

@@ -9,7 +9,7 @@
 //! replicas reach the same state, also when entries are replayed after a crash. Start reading in
 //! [`state`].
 
-pub mod command_result;
+pub(crate) mod command_result;
 pub mod count;
 pub mod descriptor;
 mod effects;
@@ -18,21 +18,21 @@ pub mod expiry;
 pub mod history;
 pub mod indexes;
 pub mod layout;
-pub mod merge;
+pub(crate) mod merge;
 mod merging_iterator;
 pub mod operations;
 pub mod ordered_keys;
 pub mod overlay;
 pub mod parts;
 pub mod patching;
-pub mod progress;
+pub(crate) mod progress;
 pub mod query;
 pub mod read;
 pub mod read_set;
 pub mod removals;
 mod reorder;
-pub mod replay_reads;
-pub mod request_ids;
+pub(crate) mod replay_reads;
+pub(crate) mod request_ids;
 pub mod restore;
 pub mod selection;
 pub mod sessions;

@@ -13,11 +13,11 @@ const MAX_SINGLE_DELETE_BYTES: usize = 32 << 10;
 const DELETE_OVERHEAD_BYTES: usize = 96;
 
 /// The number of a tree node, and its new content. None: the tree node is removed.
-pub type TreeNodeChange = (u64, Option<Bytes>);
+pub(crate) type TreeNodeChange = (u64, Option<Bytes>);
 
 /// The tree nodes of the collection under a key.
 #[derive(Debug, Clone, Copy)]
-pub struct StoredTreeNodes<'a> {
+pub(crate) struct StoredTreeNodes<'a> {
     pub table: TableId,
     pub bucket: Bucket,
     pub key: &'a [u8],
@@ -26,7 +26,7 @@ pub struct StoredTreeNodes<'a> {
 impl StoredTreeNodes<'_> {
     /// Drops the tree nodes that are left over when an item with `old_count` tree nodes is replaced by one
     /// with `new_count`.
-    pub fn truncate(self, old_count: u64, new_count: u64, changes: &mut Changes) {
+    pub(crate) fn truncate(self, old_count: u64, new_count: u64, changes: &mut Changes) {
         let Self { table, bucket, key } = self;
         if single_delete_bytes(key, old_count, new_count) > MAX_SINGLE_DELETE_BYTES {
             changes.delete_range(keys::tree_nodes_between(table, bucket, key, new_count, old_count));
@@ -37,7 +37,7 @@ impl StoredTreeNodes<'_> {
     }
 
     /// Writes or removes a tree node.
-    pub fn change(self, (number, content): TreeNodeChange, changes: &mut Changes) {
+    pub(crate) fn change(self, (number, content): TreeNodeChange, changes: &mut Changes) {
         let key = keys::tree_node(self.table, self.bucket, self.key, number);
         match content {
             Some(content) => changes.put(key, content),
@@ -48,7 +48,7 @@ impl StoredTreeNodes<'_> {
 
 /// An upper bound for the changes of [`StoredTreeNodes::truncate`]. It also holds if a later write keeps more
 /// tree nodes.
-pub fn truncation_bytes(key: &[u8], old_count: u64, new_count: u64) -> usize {
+pub(crate) fn truncation_bytes(key: &[u8], old_count: u64, new_count: u64) -> usize {
     single_delete_bytes(key, old_count, new_count).min(MAX_SINGLE_DELETE_BYTES)
 }
 

@@ -22,14 +22,14 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// The name of the file in the data folder.
-pub const FILE_NAME: &str = "damage.yaml";
+pub(crate) const FILE_NAME: &str = "damage.yaml";
 /// A disk with two incidents within this time is failing, for this long after the second one.
 const FAILING_WINDOW_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 const MAX_CAUSE_CHARS: usize = 300;
 /// With more damaged files, the whole state is replaced.
 const MAX_FILES: usize = 16;
 /// Stands for a damaged blob file until it is found. RocksDB does not name one that fails its checksum.
-pub const ANY_BLOB_FILE: u64 = 0;
+pub(crate) const ANY_BLOB_FILE: u64 = 0;
 /// How the system describes `EIO`. RocksDB returns only this text.
 const IO_ERROR: &str = "Input/output error";
 

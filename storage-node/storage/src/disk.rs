@@ -205,7 +205,7 @@ impl DiskMonitor {
     }
 
     /// The limit in percent.
-    pub fn percent(&self) -> u8 {
+    pub(crate) fn percent(&self) -> u8 {
         self.percent.load(Ordering::Relaxed)
     }
 

@@ -24,7 +24,7 @@ pub(super) struct Errors {
 }
 
 impl Errors {
-    pub fn new(path: &Path, damage: Arc<Damage>) -> Self {
+    pub(crate) fn new(path: &Path, damage: Arc<Damage>) -> Self {
         Self {
             path: path.to_owned(),
             damage,
@@ -35,7 +35,7 @@ impl Errors {
     }
 
     /// The error of a read.
-    pub fn of(&self, what: &'static str, why: impl Into<String>) -> StateError {
+    pub(crate) fn of(&self, what: &'static str, why: impl Into<String>) -> StateError {
         let why = why.into();
         if why.starts_with("Result incomplete") {
             return StateError::WouldBlock;
@@ -60,7 +60,7 @@ impl Errors {
     }
 
     /// The error for damage that is in none of the files that can be replaced.
-    pub fn of_unknown_file(&self) -> StateError {
+    pub(crate) fn of_unknown_file(&self) -> StateError {
         let why = "a read has failed, but all blob files are intact".to_owned();
         self.damage.record_unusable_state(&why);
         StateError::Corrupt { path: self.path.clone(), why }
@@ -68,7 +68,7 @@ impl Errors {
 
     /// The error of a write. Damage means that a compaction has failed. RocksDB then rejects all writes
     /// until it is opened again.
-    pub fn of_write(&self, what: &'static str, why: impl Into<String>) -> StateError {
+    pub(crate) fn of_write(&self, what: &'static str, why: impl Into<String>) -> StateError {
         let error = self.of(what, why);
         if error.is_damage() {
             self.damage.restart.cancel();
@@ -77,7 +77,7 @@ impl Errors {
     }
 
     /// The error of a database that does not open.
-    pub fn of_open(&self, why: rocksdb::Error) -> StateError {
+    pub(crate) fn of_open(&self, why: rocksdb::Error) -> StateError {
         let why = why.into_string();
         if why.starts_with("Corruption") || is_missing_file(&why) {
             return StateError::Corrupt { path: self.path.clone(), why };
@@ -89,24 +89,28 @@ impl Errors {
     }
 
     /// Whether a file is known as damaged.
-    pub fn is_recorded(&self, number: u64) -> bool {
+    pub(crate) fn is_recorded(&self, number: u64) -> bool {
         self.damage.state_files().contains(&number)
     }
 
     /// Must be called before a file is removed. RocksDB's snapshots do not keep its keys.
-    pub fn add_removed(&self, range: KeyRange) {
+    pub(crate) fn add_removed(&self, range: KeyRange) {
         let mut removed = self.removed.lock();
         removed.push(range);
         self.removed_count.store(removed.len(), Ordering::SeqCst);
     }
 
     /// The number of files that were removed so far.
-    pub fn removed_count(&self) -> usize {
+    pub(crate) fn removed_count(&self) -> usize {
         self.removed_count.load(Ordering::SeqCst)
     }
 
     /// Fails if a snapshot has lost keys that were just read. `since` is the count at its creation.
-    pub fn check_snapshot(&self, since: usize, is_read: impl Fn(&KeyRange) -> bool) -> StateResult<()> {
+    pub(crate) fn check_snapshot(
+        &self,
+        since: usize,
+        is_read: impl Fn(&KeyRange) -> bool,
+    ) -> StateResult<()> {
         if self.removed_count() == since || !self.removed.lock().iter().skip(since).any(is_read) {
             return Ok(());
         }

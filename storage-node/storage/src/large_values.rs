@@ -16,25 +16,25 @@ const SIZE_UNIT_BYTES: usize = 64 << 10;
 
 /// A cache of hashes. A wrong answer only costs time.
 #[derive(Debug, Default)]
-pub struct LargeValues {
+pub(crate) struct LargeValues {
     /// Absent until there is a large value.
     cells: OnceLock<Box<[AtomicU32]>>,
 }
 
 impl LargeValues {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.cells.get().is_none()
     }
 
     /// The size of a large value, rounded up.
-    pub fn bytes(&self, key: &[u8]) -> Option<usize> {
+    pub(crate) fn bytes(&self, key: &[u8]) -> Option<usize> {
         let (cell, hash) = self.cell(key)?;
         let content = cell.load(Ordering::Relaxed);
         (content != 0 && content & !SIZE_MASK == hash)
             .then_some((content & SIZE_MASK) as usize * SIZE_UNIT_BYTES)
     }
 
-    pub fn record(&self, key: &[u8], value_bytes: usize) {
+    pub(crate) fn record(&self, key: &[u8], value_bytes: usize) {
         let is_large = value_bytes >= LARGE_VALUE_BYTES;
         if is_large {
             self.cells.get_or_init(|| (0..CELLS).map(|_| AtomicU32::new(0)).collect());

@@ -64,32 +64,32 @@ pub(super) struct Level0 {
 
 impl Level0Limits {
     /// The size of the base level with the least width.
-    pub fn narrowest_bytes(&self) -> u64 {
+    pub(crate) fn narrowest_bytes(&self) -> u64 {
         MIN_WIDTH * self.file_bytes
     }
 }
 
 impl Level0 {
-    pub fn new(limits: Level0Limits) -> Self {
+    pub(crate) fn new(limits: Level0Limits) -> Self {
         Self { limits, written: VecDeque::new(), width: MIN_WIDTH, tolerated_width: MIN_WIDTH }
     }
 
     /// Follows a database that was closed with this many files in level 0.
-    pub fn tolerate(&mut self, files: u64) {
+    pub(crate) fn tolerate(&mut self, files: u64) {
         self.tolerated_width = files.clamp(MIN_WIDTH, MAX_WIDTH);
     }
 
-    pub fn width(&self) -> u64 {
+    pub(crate) fn width(&self) -> u64 {
         self.width
     }
 
     /// The size of the base level.
-    pub fn base_bytes(&self) -> u64 {
+    pub(crate) fn base_bytes(&self) -> u64 {
         self.width * self.limits.file_bytes
     }
 
     /// Half as many files again may arrive during the compaction of level 0.
-    pub fn stall_limits(&self) -> StallLimits {
+    pub(crate) fn stall_limits(&self) -> StallLimits {
         let Level0Limits { file_bytes, stalls } = self.limits;
         let further_files = (self.tolerated_width * 3 / 2 + 2).saturating_sub(stalls.level0_files);
         let further_bytes = (self.tolerated_width - MIN_WIDTH) * file_bytes;
@@ -101,7 +101,7 @@ impl Level0 {
         }
     }
 
-    pub fn update(&mut self, seen: Observation) {
+    pub(crate) fn update(&mut self, seen: Observation) {
         self.written.push_back((seen.now, seen.written_bytes));
         while self.written.pop_front_if(|(at, _)| seen.now > *at + WINDOW).is_some() {}
         let recent_bytes = self.written.front().map_or(0, |(_, before)| seen.written_bytes - before);

@@ -13,7 +13,7 @@ mod level0;
 mod options;
 pub mod prefetch;
 mod read_cache;
-pub mod rocks;
+mod rocks;
 pub mod testing;
 
 #[cfg(test)]
@@ -22,6 +22,7 @@ mod measurements;
 mod tests;
 
 pub use files::{StateFile, StateFiles};
-pub use options::{MIN_BLOB_BYTES, RocksStateOptions, compaction_headroom};
+pub(crate) use options::compaction_headroom;
+pub use options::{MIN_BLOB_BYTES, RocksStateOptions};
 pub use read_cache::ReadCache;
 pub use rocks::RocksState;

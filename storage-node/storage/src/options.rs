@@ -84,7 +84,7 @@ pub(super) fn file_bytes(disk_bytes: u64) -> u64 {
 }
 
 /// The space that compactions may need temporarily on a disk of this size.
-pub fn compaction_headroom(disk_bytes: u64) -> u64 {
+pub(crate) fn compaction_headroom(disk_bytes: u64) -> u64 {
     file_bytes(disk_bytes) * MAX_COMPACTION_FILES
 }
 

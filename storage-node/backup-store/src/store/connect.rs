@@ -72,7 +72,7 @@ fn part_retries() -> RetryConfig {
 }
 
 /// Opens a store.
-pub fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupError> {
+pub(crate) fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupError> {
     // The HTTP client has no cryptography of its own. An error means that there is a default already.
     #[expect(deprecated, reason = "ring has no post-quantum key exchange: see docs/operating/security.md")]
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -97,7 +97,7 @@ pub fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupE
 }
 
 /// Creates the folder of a store, if it is one.
-pub fn create_folder(url: &StoreUrl, cluster: Option<ClusterId>) -> Result<(), BackupError> {
+pub(crate) fn create_folder(url: &StoreUrl, cluster: Option<ClusterId>) -> Result<(), BackupError> {
     if url.location().scheme() != "file" {
         return Ok(());
     }
@@ -149,7 +149,7 @@ fn read_credentials(folder: &Path) -> Result<Credentials, BackupError> {
 }
 
 /// Parses the text of an `encryption_key`.
-pub fn parse_keys(text: &[u8]) -> Result<KeyRing, BackupError> {
+pub(crate) fn parse_keys(text: &[u8]) -> Result<KeyRing, BackupError> {
     let why = "each line of the encryption_key must have at least 32 random characters, as \
                `openssl rand -base64 32` prints them";
     KeyRing::parse(text).ok_or_else(|| BackupError::Options(why.to_owned()))

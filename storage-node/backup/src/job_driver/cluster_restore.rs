@@ -15,7 +15,7 @@ use crate::plan::cluster_restore::{Tables, missing_parts, missing_settings, tabl
 use crate::restore_calls::restore_command;
 
 /// A running restore of a cluster.
-pub struct ClusterRestore {
+pub(crate) struct ClusterRestore {
     id: String,
     /// The definitions of its tables.
     entries: Vec<TableEntry>,

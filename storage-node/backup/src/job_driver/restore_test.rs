@@ -22,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The running restore test, as far as this node has driven it.
 #[derive(Default)]
-pub struct TestDriver {
+pub(crate) struct TestDriver {
     id: String,
     manifest: BackupManifest,
     /// It has a cache, so a step that was too slow is faster the next time.

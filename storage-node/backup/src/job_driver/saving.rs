@@ -32,7 +32,7 @@ const LOST_FILE_TIMEOUT: Duration = Duration::from_secs(120);
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A running backup.
-pub struct Backup {
+pub(crate) struct Backup {
     id: String,
     catalog: Catalog,
     draft: BackupManifest,

@@ -21,7 +21,7 @@ const LIST_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The newest complete backup, as the store had it at the last look.
 #[derive(Debug, Default)]
-pub struct NewestBackup {
+pub(crate) struct NewestBackup {
     started_ms: Option<u64>,
     /// Empty: there is none, or it is not known.
     id: String,

@@ -15,7 +15,7 @@ const FAILED_BACKUP_INTERVAL_MS: u64 = 600_000;
 const MAX_AGE_MS: u64 = 20_000;
 
 /// What the store has of the tables with continuous backup.
-pub struct Coverage<'a> {
+pub(crate) struct Coverage<'a> {
     pub tables: &'a [TableEntry],
     /// The newest backup. Empty: there is none, or it cannot be read.
     pub backup: &'a BackupManifest,
@@ -27,7 +27,7 @@ pub struct Coverage<'a> {
 
 /// Why a backup is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub(crate) enum Cause {
     MissingTable,
     MissingChanges,
     Damage,
@@ -35,7 +35,7 @@ pub enum Cause {
 
 impl Coverage<'_> {
     /// Whether all tables can be restored up to now.
-    pub fn is_complete(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_complete(&self, now_ms: u64) -> bool {
         let is_followed =
             |table| saved_in(self.backup, table).is_some_and(|saved| follows(self.last_increment, saved));
         self.last_increment.saved.iter().all(|run| run.clock_ms + MAX_AGE_MS > now_ms)
@@ -43,7 +43,7 @@ impl Coverage<'_> {
     }
 
     /// Why a backup to a store starts now. `job` is the running or last job.
-    pub fn due_backup(&self, store: &str, job: Option<&BackupJob>, now_ms: u64) -> Option<Cause> {
+    pub(crate) fn due_backup(&self, store: &str, job: Option<&BackupJob>, now_ms: u64) -> Option<Cause> {
         let cause = self.cause()?;
         let Some(job) = job else { return Some(cause) };
         let is_newest = self.backup.source.as_ref().is_some_and(|source| source.backup == job.id);
@@ -76,13 +76,13 @@ impl Coverage<'_> {
 }
 
 /// Whether the changes of all partitions of a table are saved from this increment on.
-pub fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
+pub(crate) fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
     let mut runs = increment.saved.iter().filter(|run| run.table == table.table).peekable();
     runs.peek().is_some() && runs.all(|run| run.clock_ms > 0 && run.complete_after <= run.revision)
 }
 
 /// A table in a backup, if it had continuous backup then.
-pub fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
+pub(crate) fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
     let is_same = |entry: &TableEntry| entry.is_same_table(table) && is_continuous(entry);
     backup.tables.iter().find(|saved| saved.entry.as_ref().is_some_and(is_same))
 }

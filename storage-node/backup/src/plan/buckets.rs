@@ -8,7 +8,7 @@ use proto::v1::{TableEntry, Transactions};
 
 /// The complete files of a backup. No bucket is in two of them.
 #[derive(Debug)]
-pub struct Collection {
+pub(crate) struct Collection {
     tables: BTreeMap<u32, TableEntry>,
     /// By table and first bucket.
     files: BTreeMap<(u32, u32), BackupFile>,
@@ -17,7 +17,7 @@ pub struct Collection {
 impl Collection {
     /// Starts with the files that the store has for the tables of a draft. A part of a table that allows any
     /// keys is left out, because the rest could get another moment. Its node reports it again with the rest.
-    pub fn new(draft: &BackupManifest, files: Vec<BackupFile>) -> Self {
+    pub(crate) fn new(draft: &BackupManifest, files: Vec<BackupFile>) -> Self {
         let entries = draft.tables.iter().filter_map(|table| table.entry.clone());
         let tables = entries.map(|entry| (entry.table, entry)).collect();
         let mut collection = Self { tables, files: BTreeMap::new() };
@@ -33,7 +33,7 @@ impl Collection {
     }
 
     /// Adds a file, unless the backup has one of its buckets already. Returns whether it was added.
-    pub fn add(&mut self, file: BackupFile) -> bool {
+    pub(crate) fn add(&mut self, file: BackupFile) -> bool {
         let table = file.table;
         let first = file.first_bucket;
         let last = file.last_bucket;
@@ -47,20 +47,20 @@ impl Collection {
     }
 
     /// The buckets that are in no file.
-    pub fn missing(&self) -> Vec<BucketRun> {
+    pub(crate) fn missing(&self) -> Vec<BucketRun> {
         let all: Vec<_> = self.tables.values().map(all_buckets).collect();
         let saved: Vec<_> = self.files.values().map(bucket_run).collect();
         without(&all, &saved)
     }
 
     /// Leaves out a table. Returns its entry, if the backup had it.
-    pub fn remove_table(&mut self, table: u32) -> Option<TableEntry> {
+    pub(crate) fn remove_table(&mut self, table: u32) -> Option<TableEntry> {
         self.files.retain(|(of, _), _| *of != table);
         self.tables.remove(&table)
     }
 
     /// The manifest. None: buckets are missing.
-    pub fn manifest(&self, draft: &BackupManifest) -> Option<BackupManifest> {
+    pub(crate) fn manifest(&self, draft: &BackupManifest) -> Option<BackupManifest> {
         if !self.missing().is_empty() {
             return None;
         }
@@ -81,12 +81,12 @@ impl Collection {
 }
 
 /// All buckets of a table.
-pub fn all_buckets(entry: &TableEntry) -> BucketRun {
+pub(crate) fn all_buckets(entry: &TableEntry) -> BucketRun {
     BucketRun { table: entry.table, first_bucket: 0, last_bucket: entry.buckets.saturating_sub(1) }
 }
 
 /// The buckets that are not in `others`.
-pub fn without(runs: &[BucketRun], others: &[BucketRun]) -> Vec<BucketRun> {
+pub(crate) fn without(runs: &[BucketRun], others: &[BucketRun]) -> Vec<BucketRun> {
     let mut excluded: BTreeMap<u32, Vec<(u32, u32)>> = BTreeMap::new();
     for other in others.iter().filter(|other| other.first_bucket <= other.last_bucket) {
         excluded.entry(other.table).or_default().push((other.first_bucket, other.last_bucket));
@@ -110,12 +110,12 @@ pub fn without(runs: &[BucketRun], others: &[BucketRun]) -> Vec<BucketRun> {
 }
 
 /// The buckets that are in both lists.
-pub fn common(runs: &[BucketRun], others: &[BucketRun]) -> Vec<BucketRun> {
+pub(crate) fn common(runs: &[BucketRun], others: &[BucketRun]) -> Vec<BucketRun> {
     without(runs, &without(runs, others))
 }
 
 /// The buckets by the node that leads their partition. Those without a known leader are left out.
-pub fn by_leader(
+pub(crate) fn by_leader(
     map: &PartitionMap,
     leaders: &Leaders,
     runs: &[BucketRun],

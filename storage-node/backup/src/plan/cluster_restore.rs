@@ -18,19 +18,19 @@ use tokio::time::Instant;
 const NODES_TIMEOUT_MS: u64 = 60_000;
 
 /// The last progress of the restore of a cluster.
-pub struct LastProgress {
+pub(crate) struct LastProgress {
     bytes: u64,
     at: Instant,
 }
 
 impl LastProgress {
     /// Begins now.
-    pub fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { bytes: 0, at: now }
     }
 
     /// Records how much is restored now. Returns how long there was no progress.
-    pub fn record(&mut self, bytes: u64, now: Instant) -> Duration {
+    pub(crate) fn record(&mut self, bytes: u64, now: Instant) -> Duration {
         if bytes > self.bytes {
             *self = Self { bytes, at: now };
         }
@@ -40,7 +40,7 @@ impl LastProgress {
 
 /// The state of the tables of a running restore.
 #[derive(Default)]
-pub struct Tables<'a> {
+pub(crate) struct Tables<'a> {
     /// The tables that can start now, with their saved definitions.
     pub startable: Vec<(TableName, &'a TableEntry, TableRestore)>,
     /// How much is restored.
@@ -50,7 +50,7 @@ pub struct Tables<'a> {
     pub end: Option<String>,
 }
 
-pub fn tables<'a>(
+pub(crate) fn tables<'a>(
     job: &BackupJob,
     state: &MetaState,
     observed: &ObservedReports<'_>,
@@ -99,7 +99,7 @@ pub fn tables<'a>(
 
 /// Continues an earlier restore of the cluster. The job fails at its end if a saved table cannot be restored,
 /// or if another table has its name.
-pub fn with_existing_tables(
+pub(crate) fn with_existing_tables(
     mut job: BackupJob,
     unrestorable: Vec<(String, String)>,
     state: &MetaState,
@@ -128,7 +128,7 @@ pub fn with_existing_tables(
 
 /// The requests that create a user, or add the credentials that are missing because an earlier
 /// metadata leader stopped. Other users are not changed.
-pub fn missing_parts(existing: Option<&User>, saved: &User) -> Vec<PutUserRequest> {
+pub(crate) fn missing_parts(existing: Option<&User>, saved: &User) -> Vec<PutUserRequest> {
     let is_new = existing.is_none();
     let request = |credential: Option<&Credential>| PutUserRequest {
         name: saved.name.clone(),
@@ -152,7 +152,7 @@ pub fn missing_parts(existing: Option<&User>, saved: &User) -> Vec<PutUserReques
 
 /// The saved settings that are not set. Those that an object declares come from that object, but the
 /// security mode is never lowered for lack of one. The new cluster may be a copy, so it gets no backups.
-pub fn missing_settings(current: &ClusterSettings, saved: &ClusterSettings) -> Vec<SettingUpdate> {
+pub(crate) fn missing_settings(current: &ClusterSettings, saved: &ClusterSettings) -> Vec<SettingUpdate> {
     let mut values: SettingValues =
         current.settings.iter().map(|set| (set.name.clone(), set.value.clone())).collect();
     let mut missing = Vec::new();

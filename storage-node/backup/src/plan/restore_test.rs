@@ -12,7 +12,7 @@ use proto::v1::{RestoreProgress, TableEntry};
 /// If a node with a part of a hidden table is silent for this long, the table is restored on other nodes.
 const LOST_NODE_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub enum Decision<'a> {
+pub(crate) enum Decision<'a> {
     Restore(&'a BackupTable),
     Wait,
     /// The text is empty, or the reason for the failure.
@@ -20,7 +20,7 @@ pub enum Decision<'a> {
 }
 
 /// Also returns the progress over all tables, once one has started.
-pub fn decide<'a>(
+pub(crate) fn decide<'a>(
     state: &MetaState,
     view: &ClusterView,
     tables: &'a [BackupTable],
@@ -48,13 +48,13 @@ pub fn decide<'a>(
 }
 
 /// The free space of all nodes that can get replicas.
-pub fn free_bytes(state: &MetaState, view: &ClusterView) -> BTreeMap<NodeId, u64> {
+pub(crate) fn free_bytes(state: &MetaState, view: &ClusterView) -> BTreeMap<NodeId, u64> {
     let free = |node| Some((node, view.reports().last_report(node)?.report.load?.disk_free_bytes));
     view.alive().into_iter().filter(|node| state.is_serving(*node)).filter_map(free).collect()
 }
 
 /// The node of each partition: always the one with the most free space.
-pub fn place(partitions: usize, partition_bytes: u64, mut free: BTreeMap<NodeId, u64>) -> Vec<NodeId> {
+pub(crate) fn place(partitions: usize, partition_bytes: u64, mut free: BTreeMap<NodeId, u64>) -> Vec<NodeId> {
     let mut places = Vec::with_capacity(partitions);
     while places.len() < partitions {
         let Some((node, bytes)) = free.iter_mut().max_by_key(|(_, bytes)| **bytes) else { break };
@@ -64,7 +64,7 @@ pub fn place(partitions: usize, partition_bytes: u64, mut free: BTreeMap<NodeId,
     places
 }
 
-pub fn bytes_of(table: &BackupTable) -> u64 {
+pub(crate) fn bytes_of(table: &BackupTable) -> u64 {
     table.files.iter().map(|file| file.bytes).sum()
 }
 

@@ -6,7 +6,7 @@ use super::buckets::{common, without};
 
 /// An increment that collects the responses of the nodes.
 #[derive(Debug)]
-pub struct NewIncrement {
+pub(crate) struct NewIncrement {
     increment: BackupIncrement,
     /// The buckets in the responses.
     added: Vec<BucketRun>,
@@ -16,7 +16,7 @@ pub struct NewIncrement {
 
 impl NewIncrement {
     /// Starts an increment of all these buckets. Some of them may be new.
-    pub fn new(last: &BackupIncrement, started_ms: u64, buckets: &[BucketRun]) -> Self {
+    pub(crate) fn new(last: &BackupIncrement, started_ms: u64, buckets: &[BucketRun]) -> Self {
         let known: Vec<BucketRun> = last.saved.iter().map(bucket_run).collect();
         let kept = last.saved.iter().flat_map(|run| parts_of(run, common(&[bucket_run(run)], buckets)));
         // A table that the last increment lists had no continuous backup then.
@@ -38,13 +38,13 @@ impl NewIncrement {
     }
 
     /// The increment, as far as it is known.
-    pub fn get(&self) -> &BackupIncrement {
+    pub(crate) fn get(&self) -> &BackupIncrement {
         &self.increment
     }
 
     /// Adds the response of a node. After a split or merge, two leaders may have saved the changes of the
     /// same bucket. Then the second response is left out, and the next increment has its changes.
-    pub fn add(&mut self, response: SaveChangesResponse) {
+    pub(crate) fn add(&mut self, response: SaveChangesResponse) {
         let runs: Vec<BucketRun> = response.saved.iter().map(bucket_run).collect();
         if !common(&runs, &self.added).is_empty() {
             return;
@@ -58,7 +58,7 @@ impl NewIncrement {
     }
 
     /// Whether the nodes have responded for all buckets.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         let all: Vec<BucketRun> = self.increment.saved.iter().map(bucket_run).collect();
         without(&all, &self.added).is_empty()
     }

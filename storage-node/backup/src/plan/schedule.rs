@@ -5,14 +5,19 @@ use meta::MetaState;
 use proto::v1::backup_job::Kind;
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Decision {
+pub(crate) struct Decision {
     pub starts: bool,
     /// For how long a successful one has been missing.
     pub overdue_ms: Option<u64>,
 }
 
 /// `newest_ms` is the start of the newest complete backup in the store.
-pub fn backup(schedule: &Schedule, state: &MetaState, newest_ms: Option<u64>, now_ms: u64) -> Decision {
+pub(crate) fn backup(
+    schedule: &Schedule,
+    state: &MetaState,
+    newest_ms: Option<u64>,
+    now_ms: u64,
+) -> Decision {
     // Before the first backup, the time since the schedule was set counts.
     let set_ms = set_ms(state, "backup_schedule");
     let last_ms = state.job().filter(|job| job.kind() == Kind::Backup).map(|job| job.started_ms);
@@ -21,7 +26,7 @@ pub fn backup(schedule: &Schedule, state: &MetaState, newest_ms: Option<u64>, no
     Decision { starts: is_due && state.running_job().is_none(), overdue_ms }
 }
 
-pub fn restore_test(schedule: &Schedule, state: &MetaState, now_ms: u64) -> Decision {
+pub(crate) fn restore_test(schedule: &Schedule, state: &MetaState, now_ms: u64) -> Decision {
     let set_ms = set_ms(state, "backup_test_schedule");
     let last_ms = state.restore_tests().first().map(|test| test.started_ms);
     let is_due = schedule.is_due([set_ms, last_ms].into_iter().flatten(), now_ms);

@@ -4,7 +4,10 @@ use internal::TimelinePosition;
 
 /// The position of the next increment. `saved` is that of the last one in the store, if there is one. `announced`
 /// is from the metadata, and must be read afterwards.
-pub fn next_position(saved: Option<TimelinePosition>, announced: TimelinePosition) -> TimelinePosition {
+pub(crate) fn next_position(
+    saved: Option<TimelinePosition>,
+    announced: TimelinePosition,
+) -> TimelinePosition {
     let is_foreign = |saved: &TimelinePosition| {
         saved.timeline != announced.timeline || saved.sequence > announced.sequence
     };

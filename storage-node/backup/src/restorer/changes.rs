@@ -21,7 +21,7 @@ pub(super) struct ChangeReader {
 
 impl ChangeReader {
     /// Reads the changes of some buckets. There may be changes of other buckets too.
-    pub fn new(catalog: &Catalog, restore: &TableRestore, buckets: BucketRange) -> Self {
+    pub(crate) fn new(catalog: &Catalog, restore: &TableRestore, buckets: BucketRange) -> Self {
         let catalog = catalog.clone();
         let table = restore.table;
         let numbers = stream::iter(restore.first_increment..=restore.last_increment);
@@ -30,7 +30,7 @@ impl ChangeReader {
     }
 
     /// The next changes. None: there are no more.
-    pub async fn next(&mut self) -> Result<Option<Vec<BackupChange>>, BackupError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<BackupChange>>, BackupError> {
         loop {
             while let Some(changes) = self.current.front_mut() {
                 if let Some(items) = changes.next().await? {

@@ -81,7 +81,12 @@ impl Step {
 
 impl PartitionRestore {
     /// Continues at the position of a marker.
-    pub fn new(restorer: &Restorer, target: Target, table: Arc<TableBackup>, marker: RestoreMarker) -> Self {
+    pub(crate) fn new(
+        restorer: &Restorer,
+        target: Target,
+        table: Arc<TableBackup>,
+        marker: RestoreMarker,
+    ) -> Self {
         let mut target = target;
         let first = target.owned.buckets.first;
         let is_single =
@@ -109,7 +114,7 @@ impl PartitionRestore {
 
     /// Reads the items of the next step, or its changes after all items. After a crash, all changes are
     /// restored again, with the same result.
-    pub async fn read(&mut self) -> Result<Step, RestoreError> {
+    pub(crate) async fn read(&mut self) -> Result<Step, RestoreError> {
         let mut step = Step::default();
         while step.memory_bytes() < self.step_bytes && !self.position.is_complete() {
             let mut bucket = match self.bucket.take() {
@@ -166,7 +171,7 @@ impl PartitionRestore {
 
     /// Writes a step with the position after it. The last step completes the partition. Returns whether
     /// it is complete. A restore test fails if a bucket differs from the backup.
-    pub async fn write(&mut self, step: Step) -> Result<bool, RestoreError> {
+    pub(crate) async fn write(&mut self, step: Step) -> Result<bool, RestoreError> {
         let mut records = step.records;
         let restored = step.changes;
         let owned = self.target.owned;
@@ -220,7 +225,7 @@ impl PartitionRestore {
 
     /// Erases the current bucket, so that the next attempt reads it from its start. Only that checks all
     /// its items.
-    pub async fn restart_bucket(&mut self) -> Result<(), RestoreError> {
+    pub(crate) async fn restart_bucket(&mut self) -> Result<(), RestoreError> {
         if self.written.after.take().is_none() {
             return Ok(());
         }
@@ -233,7 +238,7 @@ impl PartitionRestore {
     }
 
     /// The approximate size of everything that was restored.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let first = self.target.owned.buckets.first;
         let next = self.position.bucket;
         let complete = match next > first {
@@ -342,12 +347,12 @@ fn difference(view: &dyn StateView, part: Descriptor, saved: &BackupBucket) -> S
 #[cfg(test)]
 impl PartitionRestore {
     /// Makes each step as small as possible.
-    pub fn with_small_steps(self) -> Self {
+    pub(crate) fn with_small_steps(self) -> Self {
         self.with_steps_of(1)
     }
 
     /// Changes the size of a step.
-    pub fn with_steps_of(self, step_bytes: usize) -> Self {
+    pub(crate) fn with_steps_of(self, step_bytes: usize) -> Self {
         Self { step_bytes, ..self }
     }
 }
@@ -355,7 +360,7 @@ impl PartitionRestore {
 #[cfg(test)]
 impl Step {
     /// The number of records of items.
-    pub fn records(&self) -> usize {
+    pub(crate) fn records(&self) -> usize {
         self.records.len()
     }
 }

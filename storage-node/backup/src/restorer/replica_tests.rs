@@ -42,7 +42,7 @@ const UNTIL_MS: u64 = 2_000;
 const RESTORED: PartitionId = PartitionId(2);
 
 /// A backup of one table with three later changes, in a folder. Each of its two files has half of the buckets.
-pub struct TestBackup {
+pub(crate) struct TestBackup {
     store: TempDir,
     scratch: TempDir,
     restore: TableRestore,
@@ -52,12 +52,12 @@ pub struct TestBackup {
 impl TestBackup {
     /// Saves 60 small items, a third of which expires, a bucket with several blocks, and a list
     /// whose tree nodes are in several blocks.
-    pub async fn write() -> Self {
+    pub(crate) async fn write() -> Self {
         Self::write_in(false).await
     }
 
     /// The same, or in one file with a single order.
-    pub async fn write_in(single_order: bool) -> Self {
+    pub(crate) async fn write_in(single_order: bool) -> Self {
         let mut items: Vec<Item> = (0..60)
             .map(|number| Item {
                 key: format!("key-{number}").into(),
@@ -142,7 +142,7 @@ impl TestBackup {
     }
 
     /// The same backup. Its table is restored for a restore test.
-    pub fn for_test(self) -> Self {
+    pub(crate) fn for_test(self) -> Self {
         let restore = TableRestore {
             test: "20261224T030000Z-1f0c".to_owned(),
             first_increment: 0,
@@ -154,7 +154,7 @@ impl TestBackup {
     }
 
     /// The command that restores the table. Each partition has replicas on the first nodes.
-    pub fn restore_table(&self, partitions: usize, replicas: u64) -> Command {
+    pub(crate) fn restore_table(&self, partitions: usize, replicas: u64) -> Command {
         let nodes =
             (1..=replicas).map(|number| Bytes::copy_from_slice(&node_id(number).to_bytes())).collect();
         let create = CreateTable {
@@ -168,7 +168,7 @@ impl TestBackup {
     }
 
     /// The restorer of a node.
-    pub fn restorer(&self, host: &Host) -> Arc<Restorer> {
+    pub(crate) fn restorer(&self, host: &Host) -> Arc<Restorer> {
         let folder = self.scratch.path().join(host.node.id.to_string());
         let disk = Arc::new(DiskMonitor::new(self.scratch.path(), 0).unwrap());
         let scratch = Arc::new(Scratch::open(folder, disk).unwrap());
@@ -177,7 +177,7 @@ impl TestBackup {
     }
 
     /// Changes a byte in the middle of the first file. Returns the path of the file in the backup.
-    pub fn damage(&self) -> &str {
+    pub(crate) fn damage(&self) -> &str {
         let path = &self.files[0].path;
         let on_disk: PathBuf = self.store.path().join(cluster().to_string()).join(path);
         let mut bytes = std::fs::read(&on_disk).unwrap();

@@ -17,7 +17,7 @@ pub(super) struct TableBackup {
 
 impl TableBackup {
     /// Reads the entry of the table in the manifest.
-    pub async fn open(stores: &Stores, target: &Target) -> Result<Self, RestoreError> {
+    pub(crate) async fn open(stores: &Stores, target: &Target) -> Result<Self, RestoreError> {
         let source = target.restore.source.clone().unwrap_or_default();
         let url = source.store.parse::<StoreUrl>().map_err(|error| RestoreError::Table(error.to_string()))?;
         let cluster = ClusterId::from_bytes(&source.cluster)
@@ -50,23 +50,23 @@ impl TableBackup {
     }
 
     /// The folder of the cluster in the store.
-    pub fn catalog(&self) -> &Catalog {
+    pub(crate) fn catalog(&self) -> &Catalog {
         &self.catalog
     }
 
     /// The store of the files.
-    pub fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         self.catalog.store()
     }
 
     /// The file with a bucket.
-    pub fn file(&self, bucket: Bucket) -> Option<&BackupFile> {
+    pub(crate) fn file(&self, bucket: Bucket) -> Option<&BackupFile> {
         let number = u32::from(bucket.0);
         self.table.files.iter().find(|file| file.first_bucket <= number && number <= file.last_bucket)
     }
 
     /// Whether a change was made after the backup. The first increment also has earlier ones.
-    pub fn lacks(&self, change: &BackupChange) -> bool {
+    pub(crate) fn lacks(&self, change: &BackupChange) -> bool {
         let files = &self.table.files;
         let file = files.get(files.partition_point(|file| file.last_bucket < change.bucket));
         file.is_some_and(|file| file.revision < change.revision)
@@ -74,13 +74,13 @@ impl TableBackup {
 
     /// The greatest revision of everything that is restored. Partitions may have been merged after the
     /// backup, so one of a single file is not sufficient.
-    pub fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         let revisions = self.table.files.iter().map(|file| file.revision);
         revisions.max().unwrap_or_default().max(self.changes_revision)
     }
 
     /// The approximate size of some buckets: all buckets of a file count the same.
-    pub fn bytes_of(&self, buckets: BucketRange) -> u64 {
+    pub(crate) fn bytes_of(&self, buckets: BucketRange) -> u64 {
         let first = u32::from(buckets.first.0);
         let last = u32::from(buckets.last.0);
         let bytes = self.table.files.iter().map(|file| {

@@ -41,7 +41,7 @@ impl Default for SaveBudget {
 }
 
 impl SaveBudget {
-    pub fn begin(&mut self, deadline: Option<Instant>) -> SaveAttempt<'_> {
+    pub(crate) fn begin(&mut self, deadline: Option<Instant>) -> SaveAttempt<'_> {
         SaveAttempt { budget: self, began: clock::now(), deadline, bytes: 0, has_succeeded: false }
     }
 
@@ -61,16 +61,16 @@ impl SaveBudget {
 
 impl SaveAttempt<'_> {
     /// Whether the remaining changes are left for the next increment.
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.bytes >= self.budget.bytes || self.deadline.is_some_and(|deadline| clock::now() >= deadline)
     }
 
-    pub fn has_deadline(&self) -> bool {
+    pub(crate) fn has_deadline(&self) -> bool {
         self.deadline.is_some()
     }
 
     /// The largest page with which the attempt stays near its budget.
-    pub fn max_page_bytes(&self) -> usize {
+    pub(crate) fn max_page_bytes(&self) -> usize {
         usize::try_from(self.budget.bytes / 4).unwrap_or(usize::MAX)
     }
 }

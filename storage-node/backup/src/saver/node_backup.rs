@@ -63,7 +63,7 @@ struct PlannedFile {
 }
 
 impl NodeBackup {
-    pub fn new(
+    pub(crate) fn new(
         stores: Arc<Stores>,
         throttle: Arc<SnapshotThrottle>,
         url: StoreUrl,
@@ -88,12 +88,12 @@ impl NodeBackup {
     }
 
     /// The progress as a response.
-    pub fn response(&self) -> SaveBucketsResponse {
+    pub(crate) fn response(&self) -> SaveBucketsResponse {
         self.progress.lock().response()
     }
 
     /// Adds the buckets that the backup lacks, and returns them. The others need not stay pinned.
-    pub fn add(
+    pub(crate) fn add(
         &self,
         partitions: impl Iterator<Item = PinnedPartition>,
         missing: &[BucketRun],
@@ -108,7 +108,7 @@ impl NodeBackup {
     }
 
     /// Saves buckets that were added. Ends when all are saved or no longer needed.
-    pub async fn save(self: Arc<Self>, partitions: Vec<PinnedPartition>) {
+    pub(crate) async fn save(self: Arc<Self>, partitions: Vec<PinnedPartition>) {
         let previous = self.previous_files().await;
         let mut files = Vec::new();
         for partition in partitions {

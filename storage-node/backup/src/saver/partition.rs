@@ -37,7 +37,7 @@ pub(super) struct PinnedPartition {
 impl PinnedPartition {
     /// Finds a partition in a state that was just pinned. `owned` is from before. None if the
     /// partition is frozen: the one that absorbs it may already have newer data.
-    pub fn read(
+    pub(crate) fn read(
         group: &Group,
         owned: Option<Descriptor>,
         state: &Arc<dyn PinnedState>,
@@ -61,17 +61,17 @@ impl PinnedPartition {
     }
 
     /// The buckets, for a response.
-    pub fn run(&self) -> BucketRun {
+    pub(crate) fn run(&self) -> BucketRun {
         bucket_run(self.table, self.buckets)
     }
 
     /// The buckets and their layout.
-    pub fn part(&self) -> Descriptor {
+    pub(crate) fn part(&self) -> Descriptor {
         Descriptor { buckets: self.buckets, ..self.owned }
     }
 
     /// The approximate size of the items and tree nodes of a bucket.
-    pub fn approximate_bytes(&self, bucket: Bucket) -> u64 {
+    pub(crate) fn approximate_bytes(&self, bucket: Bucket) -> u64 {
         let item_bytes = |bucket| self.state.approximate_bytes(&[keys::items_of(self.table, bucket)]);
         let mean_bytes = || item_bytes(SHARED_BUCKET) / u64::from(self.owned.bucket_count.get());
         let items = match (self.owned.layout.is(ItemOrder::ByBucket), bucket) {

@@ -49,12 +49,12 @@ impl FileProgress {
 
 impl SaveProgress {
     /// Whether the backup lacks some of a partition's buckets, and no file here has them.
-    pub fn lacks(&self, table: TableId, buckets: BucketRange, missing: &[BucketRun]) -> bool {
+    pub(crate) fn lacks(&self, table: TableId, buckets: BucketRange, missing: &[BucketRun]) -> bool {
         self.lacking(table, buckets, missing).next().is_some()
     }
 
     /// Adds all such buckets, and returns them.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         table: TableId,
         buckets: BucketRange,
@@ -85,7 +85,7 @@ impl SaveProgress {
 
     /// Replaces added buckets by the files that were planned for them. Returns false if they are no
     /// longer needed.
-    pub fn plan(
+    pub(crate) fn plan(
         &mut self,
         table: TableId,
         buckets: BucketRange,
@@ -102,7 +102,7 @@ impl SaveProgress {
     }
 
     /// Records how much of a file is written. Returns false if the file is no longer needed.
-    pub fn record_written(
+    pub(crate) fn record_written(
         &mut self,
         table: TableId,
         buckets: BucketRange,
@@ -114,7 +114,7 @@ impl SaveProgress {
     }
 
     /// Records a written file.
-    pub fn complete(&mut self, table: TableId, buckets: BucketRange, complete: BackupFile) {
+    pub(crate) fn complete(&mut self, table: TableId, buckets: BucketRange, complete: BackupFile) {
         self.problem.clear();
         if let Some(file) =
             self.files.iter_mut().find(|file| file.is_pending(table, buckets, &complete.moment))
@@ -135,7 +135,7 @@ impl SaveProgress {
 
     /// Removes files that the backup cannot use, because it has some of their buckets from another
     /// node. Complete files stay if it lacks none: it probably has them from here.
-    pub fn retain_usable(&mut self, missing: &[BucketRun]) {
+    pub(crate) fn retain_usable(&mut self, missing: &[BucketRun]) {
         self.files.retain(|file| {
             let is_missing = |bucket: &Bucket| contains(missing, file.table, *bucket);
             match file.buckets.iter().filter(is_missing).count() {
@@ -147,11 +147,11 @@ impl SaveProgress {
     }
 
     /// Removes all files that are not complete.
-    pub fn retain_complete(&mut self) {
+    pub(crate) fn retain_complete(&mut self) {
         self.files.retain(|file| file.is_complete);
     }
 
-    pub fn response(&self) -> SaveBucketsResponse {
+    pub(crate) fn response(&self) -> SaveBucketsResponse {
         let complete = self.files.iter().filter(|file| file.is_complete);
         let pending = self.files.iter().filter(|file| !file.is_complete);
         SaveBucketsResponse {

@@ -20,7 +20,7 @@ use runtime::seams::clock;
 /// unreachable.
 const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_millis(1_200);
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub meta: Arc<MetaLeader>,
     pub node: NodeId,
     pub backups: Arc<Backups>,
@@ -28,7 +28,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Failure> {
+    pub(crate) async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Failure> {
         let state = self.meta.state().await?;
         self.meta.wait_for_responsive_nodes(&state, clock::now() + FIRST_REPORTS_TIMEOUT).await;
         let responder = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
@@ -43,15 +43,18 @@ impl Cluster {
         Ok(status)
     }
 
-    pub async fn list_events(&self, request: ListEventsRequest) -> Result<ListEventsResponse, Failure> {
+    pub(crate) async fn list_events(
+        &self,
+        request: ListEventsRequest,
+    ) -> Result<ListEventsResponse, Failure> {
         Ok(ListEventsResponse { events: self.meta.state().await?.events().list(&request), local: false })
     }
 
-    pub async fn record_events(&self, request: RecordEvents) -> Result<(), Failure> {
+    pub(crate) async fn record_events(&self, request: RecordEvents) -> Result<(), Failure> {
         self.meta.propose(Command::RecordEvents(request)).await.map(drop)
     }
 
-    pub async fn set_cluster_version(
+    pub(crate) async fn set_cluster_version(
         &self,
         request: SetClusterVersionRequest,
     ) -> Result<SetClusterVersionResponse, Failure> {

@@ -40,7 +40,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// It exists only on the metadata leader. A new leader lets the first node compact that asks.
 #[derive(Debug, Default)]
-pub struct CompactionTurn(parking_lot::Mutex<Option<(NodeId, Instant)>>);
+pub(crate) struct CompactionTurn(parking_lot::Mutex<Option<(NodeId, Instant)>>);
 
 impl CompactionTurn {
     /// Starts or extends the turn of a node. The error is the node that has the turn.
@@ -60,14 +60,17 @@ impl CompactionTurn {
     }
 }
 
-pub struct Compactions {
+pub(crate) struct Compactions {
     pub meta: Arc<MetaLeader>,
     pub node_calls: Arc<NodeCalls>,
     pub turn: CompactionTurn,
 }
 
 impl Compactions {
-    pub async fn compact_node(&self, request: CompactNodeRequest) -> Result<CompactNodeResponse, Failure> {
+    pub(crate) async fn compact_node(
+        &self,
+        request: CompactNodeRequest,
+    ) -> Result<CompactNodeResponse, Failure> {
         let state = self.meta.state().await?;
         let node = find_node(&state, &request.node)?;
         let table = match request.table.as_str() {
@@ -88,7 +91,7 @@ impl Compactions {
 }
 
 /// Compacts the data of this node.
-pub struct Compactor {
+pub(crate) struct Compactor {
     engine: Arc<dyn StateEngine>,
     disk: Arc<DiskMonitor>,
     /// The range that was started last, until a request has received the result.
@@ -102,12 +105,12 @@ struct RunningCompaction {
 
 impl Compactor {
     /// A compactor of this database, which is on this disk.
-    pub fn new(engine: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>) -> Self {
+    pub(crate) fn new(engine: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>) -> Self {
         Self { engine, disk, running: tokio::sync::Mutex::default() }
     }
 
     /// Compacts the next range, or continues to wait for it.
-    pub async fn compact(&self, request: CompactRangeRequest) -> Result<CompactNodeResponse, Failure> {
+    pub(crate) async fn compact(&self, request: CompactRangeRequest) -> Result<CompactNodeResponse, Failure> {
         let whole = data_of(request.table);
         let is_first = request.position.is_empty();
         let position = if is_first { whole.start.clone() } else { request.position };

@@ -16,13 +16,16 @@ use proto::v1::{
 };
 use runtime::seams::clock;
 
-pub struct Moves {
+pub(crate) struct Moves {
     pub meta: Arc<MetaLeader>,
     pub planner: Arc<Planner>,
 }
 
 impl Moves {
-    pub async fn plan_rebalance(&self, _: PlanRebalanceRequest) -> Result<PlanRebalanceResponse, Failure> {
+    pub(crate) async fn plan_rebalance(
+        &self,
+        _: PlanRebalanceRequest,
+    ) -> Result<PlanRebalanceResponse, Failure> {
         let state = self.meta.state().await?;
         let deadline = clock::now() + REPORT_TIMEOUT;
         self.meta.wait_for_reports(&state, deadline).await;
@@ -36,7 +39,10 @@ impl Moves {
         })
     }
 
-    pub async fn start_moves(&self, request: StartMovesRequest) -> Result<StartMovesResponse, Failure> {
+    pub(crate) async fn start_moves(
+        &self,
+        request: StartMovesRequest,
+    ) -> Result<StartMovesResponse, Failure> {
         let start = StartMoves { moves: request.moves, expected_revision: request.map_revision };
         match self.meta.propose(Command::StartMoves(start)).await?.outcome {
             Some(Outcome::Started(started)) => Ok(StartMovesResponse { moves: started.moves }),
@@ -44,12 +50,15 @@ impl Moves {
         }
     }
 
-    pub async fn list_moves(&self, _: ListMovesRequest) -> Result<ListMovesResponse, Failure> {
+    pub(crate) async fn list_moves(&self, _: ListMovesRequest) -> Result<ListMovesResponse, Failure> {
         let state = self.meta.state().await?;
         Ok(ListMovesResponse { moves: status::moves(&state, &self.meta.view().observed()) })
     }
 
-    pub async fn cancel_move(&self, request: CancelMoveRequest) -> Result<CancelMoveResponse, Failure> {
+    pub(crate) async fn cancel_move(
+        &self,
+        request: CancelMoveRequest,
+    ) -> Result<CancelMoveResponse, Failure> {
         self.meta.propose(Command::CancelMove(CancelMove { id: request.id })).await?;
         Ok(CancelMoveResponse {})
     }

@@ -25,7 +25,7 @@ use runtime::security::access::{Caller, audited};
 /// A node that was silent for this long can be removed without being drained.
 const DEAD_NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct Nodes {
+pub(crate) struct Nodes {
     pub meta: Arc<MetaLeader>,
     pub meta_client: Arc<MetaClient>,
     pub replacements: Replacements,
@@ -33,7 +33,7 @@ pub struct Nodes {
 
 impl Nodes {
     /// Registers a node that joins the cluster, or updates its addresses.
-    pub async fn register(&self, request: RegisterRequest) -> Result<RegisterResponse, Failure> {
+    pub(crate) async fn register(&self, request: RegisterRequest) -> Result<RegisterResponse, Failure> {
         if request.protocol_version != u32::from(PROTOCOL_VERSION) {
             return Err(failure::rejected(other_protocol_error()));
         }
@@ -79,12 +79,15 @@ impl Nodes {
         Ok(RegisterResponse { cluster: own, nodes: nodes.collect(), settings, ..RegisterResponse::default() })
     }
 
-    pub async fn list_nodes(&self, _: ListNodesRequest) -> Result<ListNodesResponse, Failure> {
+    pub(crate) async fn list_nodes(&self, _: ListNodesRequest) -> Result<ListNodesResponse, Failure> {
         let state = self.meta.state().await?;
         Ok(ListNodesResponse { nodes: status::nodes(&state, &self.meta.view().observed()) })
     }
 
-    pub async fn can_restart(&self, request: CanRestartRequest) -> Result<CanRestartResponse, Failure> {
+    pub(crate) async fn can_restart(
+        &self,
+        request: CanRestartRequest,
+    ) -> Result<CanRestartResponse, Failure> {
         let state = self.meta.state().await?;
         let node = find_node(&state, &request.node)?;
         let view = self.meta.view();
@@ -97,17 +100,23 @@ impl Nodes {
         })
     }
 
-    pub async fn drain_node(&self, request: DrainNodeRequest) -> Result<DrainNodeResponse, Failure> {
+    pub(crate) async fn drain_node(&self, request: DrainNodeRequest) -> Result<DrainNodeResponse, Failure> {
         Ok(DrainNodeResponse { status: Some(self.set_node_state(&request.node, NodeState::Draining).await?) })
     }
 
-    pub async fn undrain_node(&self, request: UndrainNodeRequest) -> Result<UndrainNodeResponse, Failure> {
+    pub(crate) async fn undrain_node(
+        &self,
+        request: UndrainNodeRequest,
+    ) -> Result<UndrainNodeResponse, Failure> {
         Ok(UndrainNodeResponse {
             status: Some(self.set_node_state(&request.node, NodeState::Serving).await?),
         })
     }
 
-    pub async fn remove_node(&self, request: RemoveNodeRequest) -> Result<RemoveNodeResponse, Failure> {
+    pub(crate) async fn remove_node(
+        &self,
+        request: RemoveNodeRequest,
+    ) -> Result<RemoveNodeResponse, Failure> {
         Ok(RemoveNodeResponse { status: Some(self.set_node_state(&request.node, NodeState::Removed).await?) })
     }
 
@@ -137,6 +146,6 @@ impl Nodes {
 }
 
 /// The node with this UUID or name.
-pub fn find_node(state: &MetaState, text: &str) -> Result<NodeId, Failure> {
+pub(crate) fn find_node(state: &MetaState, text: &str) -> Result<NodeId, Failure> {
     state.find_node(text).ok_or_else(|| failure::unknown_node(text))
 }

@@ -21,13 +21,16 @@ use runtime::config::DECLARATIONS;
 use runtime::config::cluster_settings::{self, ClusterSettingError, SECURITY, SettingValues};
 use state_machine::access::SecurityMode;
 
-pub struct Settings {
+pub(crate) struct Settings {
     pub meta: Arc<MetaLeader>,
     pub clocks: NodeClock,
 }
 
 impl Settings {
-    pub async fn list_settings(&self, _: ListSettingsRequest) -> Result<ListSettingsResponse, Failure> {
+    pub(crate) async fn list_settings(
+        &self,
+        _: ListSettingsRequest,
+    ) -> Result<ListSettingsResponse, Failure> {
         let state = self.meta.state().await?;
         let reports = self.settings_reports(&state);
         let named = |of: fn(&SettingsReport) -> &Vec<String>, name: &str| {
@@ -54,7 +57,7 @@ impl Settings {
         Ok(ListSettingsResponse { version: state.settings().version, settings: settings.collect() })
     }
 
-    pub async fn settings_history(
+    pub(crate) async fn settings_history(
         &self,
         _: SettingsHistoryRequest,
     ) -> Result<SettingsHistoryResponse, Failure> {
@@ -62,7 +65,7 @@ impl Settings {
         Ok(SettingsHistoryResponse { changes: state.settings_history().cloned().collect() })
     }
 
-    pub async fn change_settings(
+    pub(crate) async fn change_settings(
         &self,
         request: ChangeSettingsRequest,
     ) -> Result<ChangeSettingsResponse, Failure> {

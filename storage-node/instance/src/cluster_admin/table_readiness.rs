@@ -14,7 +14,7 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Waits until every partition of a new table has reported a leader and its indexes.
 ///
 /// The error never asks for a retry: the caller would create the table again, and fail because it exists.
-pub async fn wait_until_ready<F: Future<Output = Result<DescribeTableResponse, Failure>>>(
+pub(crate) async fn wait_until_ready<F: Future<Output = Result<DescribeTableResponse, Failure>>>(
     table: &str,
     deadline: Instant,
     describe: impl Fn() -> F,

@@ -20,7 +20,7 @@ use proto::v1::{
 };
 use runtime::seams::{clock, threads};
 
-pub struct Tables {
+pub(crate) struct Tables {
     pub meta: Arc<MetaLeader>,
     pub backups: Arc<Backups>,
     /// Locked while a new schema is compiled, which no pool counts.
@@ -28,12 +28,12 @@ pub struct Tables {
 }
 
 impl Tables {
-    pub async fn list_tables(&self, _: ListTablesRequest) -> Result<ListTablesResponse, Failure> {
+    pub(crate) async fn list_tables(&self, _: ListTablesRequest) -> Result<ListTablesResponse, Failure> {
         let state = self.meta.state().await?;
         Ok(ListTablesResponse { tables: state.table_statuses().collect() })
     }
 
-    pub async fn describe_table(
+    pub(crate) async fn describe_table(
         &self,
         request: DescribeTableRequest,
     ) -> Result<DescribeTableResponse, Failure> {
@@ -49,7 +49,7 @@ impl Tables {
         Ok(DescribeTableResponse { table, partitions, indexes, restore, keys, operations })
     }
 
-    pub async fn list_partitions(
+    pub(crate) async fn list_partitions(
         &self,
         request: ListPartitionsRequest,
     ) -> Result<ListPartitionsResponse, Failure> {
@@ -63,7 +63,10 @@ impl Tables {
         })
     }
 
-    pub async fn create_table(&self, request: CreateTableRequest) -> Result<CreateTableResponse, Failure> {
+    pub(crate) async fn create_table(
+        &self,
+        request: CreateTableRequest,
+    ) -> Result<CreateTableResponse, Failure> {
         reject_ids(&request.indexes, "indexes")?;
         self.check_values(request.options.as_ref()).await?;
         let state = self.meta.state().await?;
@@ -109,7 +112,10 @@ impl Tables {
         Ok(CreateTableResponse { table: Some(table) })
     }
 
-    pub async fn alter_table(&self, request: AlterTableRequest) -> Result<AlterTableResponse, Failure> {
+    pub(crate) async fn alter_table(
+        &self,
+        request: AlterTableRequest,
+    ) -> Result<AlterTableResponse, Failure> {
         reject_ids(&request.add_indexes, "add_indexes")?;
         self.check_values(request.options.as_ref()).await?;
         let state = self.meta.state().await?;
@@ -128,7 +134,7 @@ impl Tables {
         }
     }
 
-    pub async fn drop_table(&self, request: DropTableRequest) -> Result<DropTableResponse, Failure> {
+    pub(crate) async fn drop_table(&self, request: DropTableRequest) -> Result<DropTableResponse, Failure> {
         // Elsewhere an empty name means `default`. A forgotten field must not drop that table.
         if request.name.is_empty() {
             return Err(failure::invalid("`name` is required"));
@@ -172,7 +178,7 @@ impl Tables {
     }
 }
 
-pub fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntry), Failure> {
+pub(crate) fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntry), Failure> {
     let name = TableName::parse(name).map_err(|error| failure::invalid(error.to_string()))?;
     let table = state.map().table_named(&name).and_then(|table| state.table_status(table.id));
     let table = table.ok_or_else(|| failure::unknown_table(name.as_str()))?;

@@ -11,29 +11,29 @@ use proto::v1::{
 };
 use runtime::security::tokens::Verifier;
 
-pub struct Users {
+pub(crate) struct Users {
     pub meta: Arc<MetaLeader>,
 }
 
 impl Users {
-    pub async fn list_users(&self, _: ListUsersRequest) -> Result<ListUsersResponse, Failure> {
+    pub(crate) async fn list_users(&self, _: ListUsersRequest) -> Result<ListUsersResponse, Failure> {
         let state = self.meta.state().await?;
         let mut users = state.users_message().unwrap_or_default().users;
         users.iter_mut().for_each(|user| user.credentials.clear());
         Ok(ListUsersResponse { users })
     }
 
-    pub async fn put_user(&self, request: PutUserRequest) -> Result<PutUserResponse, Failure> {
+    pub(crate) async fn put_user(&self, request: PutUserRequest) -> Result<PutUserResponse, Failure> {
         self.meta.propose(Command::PutUser(request)).await?;
         Ok(PutUserResponse {})
     }
 
-    pub async fn drop_user(&self, request: DropUserRequest) -> Result<DropUserResponse, Failure> {
+    pub(crate) async fn drop_user(&self, request: DropUserRequest) -> Result<DropUserResponse, Failure> {
         self.meta.propose(Command::DropUser(request)).await?;
         Ok(DropUserResponse {})
     }
 
-    pub async fn put_token_issuer(
+    pub(crate) async fn put_token_issuer(
         &self,
         request: PutTokenIssuerRequest,
     ) -> Result<PutTokenIssuerResponse, Failure> {

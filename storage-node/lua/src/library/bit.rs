@@ -4,7 +4,7 @@ use mlua::{MultiValue, Result};
 
 use super::{Call, Functions};
 
-pub const FUNCTIONS: Functions = &[
+pub(crate) const FUNCTIONS: Functions = &[
     ("tobit", |call| call.result(bits(call, 0)?)),
     ("bnot", |call| call.result(!bits(call, 0)?)),
     ("bswap", |call| call.result(bits(call, 0)?.swap_bytes())),

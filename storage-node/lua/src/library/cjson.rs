@@ -6,7 +6,7 @@ use super::{Call, Functions, array_shape, type_name};
 use crate::budget::MAX_DEPTH;
 use crate::number;
 
-pub const FUNCTIONS: Functions = &[("encode", encode), ("decode", decode)];
+pub(crate) const FUNCTIONS: Functions = &[("encode", encode), ("decode", decode)];
 
 /// The characters after a backslash, and what they stand for.
 const ESCAPES: [(u8, u8); 8] =

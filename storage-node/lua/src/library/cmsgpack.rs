@@ -5,7 +5,7 @@ use mlua::{Error, MultiValue, Result, Table, Value};
 use super::{Call, Functions, MAX_RESULTS, array_shape};
 use crate::budget::MAX_DEPTH;
 
-pub const FUNCTIONS: Functions = &[
+pub(crate) const FUNCTIONS: Functions = &[
     ("pack", pack),
     ("unpack", |call| Ok(unpack(call, i64::MAX, 0)?.1)),
     ("unpack_one", |call| unpack_part(call, 1, call.integer_or(1, 0)?)),

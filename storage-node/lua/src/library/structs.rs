@@ -5,7 +5,7 @@ use mlua::{Error, MultiValue, Result, Value};
 use super::{Call, Functions, MAX_RESULTS};
 use crate::number;
 
-pub const FUNCTIONS: Functions = &[("pack", pack), ("unpack", unpack), ("size", size)];
+pub(crate) const FUNCTIONS: Functions = &[("pack", pack), ("unpack", unpack), ("size", size)];
 
 const MAX_INTEGER_BYTES: usize = 32;
 

@@ -2,11 +2,11 @@
 
 use proto::v1::problem::{Kind, Severity};
 
-pub const SECOND: u64 = 1_000;
-pub const MINUTE: u64 = 60 * SECOND;
+pub(crate) const SECOND: u64 = 1_000;
+pub(crate) const MINUTE: u64 = 60 * SECOND;
 
 /// The severity of a kind of problem, and its texts.
-pub struct Rule {
+pub(crate) struct Rule {
     pub kind: Kind,
     /// The severity of a symptom that has lasted for this long. Before the first time, it is normal.
     pub severities: &'static [(u64, Severity)],
@@ -20,7 +20,7 @@ pub struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/operating/observability.md` has the same table.
-pub const RULES: [Rule; 32] = [
+pub(crate) const RULES: [Rule; 32] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],

@@ -26,14 +26,14 @@ impl fmt::Display for MoveId {
 pub struct NodeDetails {
     pub addresses: Addresses,
     /// The newest cluster version that its release supports.
-    pub supports_version: u32,
+    pub(crate) supports_version: u32,
     /// The memory that its maximum number of replicas follows from; 0: there is no maximum.
-    pub memory_limit_bytes: u64,
+    pub(crate) memory_limit_bytes: u64,
 }
 
 /// Table data that placement does not need.
 #[derive(Debug, Clone, PartialEq)]
-pub struct TableDetails {
+pub(crate) struct TableDetails {
     /// A random number, which identifies it in backups.
     pub identity: u64,
     /// When it was last altered; 0: never.
@@ -73,11 +73,11 @@ pub struct BootstrapData {
     /// first voters.
     pub has_initial_state: bool,
     /// The new partition of an active split.
-    pub split: Option<PendingSplit>,
+    pub(crate) split: Option<PendingSplit>,
     /// The active merge that absorbs this partition.
     pub merge: Option<PendingMerge>,
     /// The surviving replica that is becoming the only voter.
-    pub recovery: Option<ReplicaId>,
+    pub(crate) recovery: Option<ReplicaId>,
     /// The versions of a partition that a recovery has created again begin after this one.
     pub version_floor: u64,
 }
@@ -110,19 +110,19 @@ pub struct MoveRecord {
     /// The current stage.
     pub stage: MoveStage,
     /// The final stage after the clean-up.
-    pub ending: MoveStage,
+    pub(crate) ending: MoveStage,
     /// The replica that was created for it.
     pub new_replica: Option<ReplicaId>,
     /// Details about the result, as text.
-    pub detail: String,
+    pub(crate) detail: String,
     /// The voters before the move; empty until it starts.
-    pub voters_before: BTreeSet<ReplicaId>,
+    pub(crate) voters_before: BTreeSet<ReplicaId>,
     /// Its position in the order of ended moves; none: the move is active.
-    pub ended: Option<u64>,
+    pub(crate) ended: Option<u64>,
 }
 
 impl NodeDetails {
-    pub fn of(entry: &NodeEntry) -> Self {
+    pub(crate) fn of(entry: &NodeEntry) -> Self {
         Self {
             addresses: entry.addresses.clone().unwrap_or_default(),
             supports_version: entry.supports_version,
@@ -131,13 +131,13 @@ impl NodeDetails {
     }
 
     /// The complete entry of the node.
-    pub fn entry(&self, node: &Node) -> NodeEntry {
+    pub(crate) fn entry(&self, node: &Node) -> NodeEntry {
         convert::node_entry(node, &self.addresses, self.supports_version, self.memory_limit_bytes)
     }
 }
 
 impl TableDetails {
-    pub fn of(entry: &TableEntry) -> Self {
+    pub(crate) fn of(entry: &TableEntry) -> Self {
         Self {
             identity: entry.identity,
             altered_ms: entry.altered_ms,
@@ -153,7 +153,7 @@ impl TableDetails {
     }
 
     /// The complete entry of the table.
-    pub fn entry(&self, table: &Table) -> TableEntry {
+    pub(crate) fn entry(&self, table: &Table) -> TableEntry {
         TableEntry {
             identity: self.identity,
             altered_ms: self.altered_ms,
@@ -168,7 +168,7 @@ impl TableDetails {
 }
 
 impl BootstrapData {
-    pub fn to_message(&self, partition: PartitionId) -> PartitionBootstrap {
+    pub(crate) fn to_message(&self, partition: PartitionId) -> PartitionBootstrap {
         PartitionBootstrap {
             partition: partition.0,
             table: self.table.0,
@@ -247,14 +247,14 @@ impl MoveRecord {
     }
 
     /// The replica that the move removes, if any.
-    pub fn old_replica(&self) -> Option<ReplicaId> {
+    pub(crate) fn old_replica(&self) -> Option<ReplicaId> {
         match self.order {
             Move::Replace { replica, .. } | Move::Remove { replica, .. } => Some(replica),
             Move::Add { .. } | Move::TransferLeader { .. } => None,
         }
     }
 
-    pub fn to_message(&self) -> StoredMove {
+    pub(crate) fn to_message(&self) -> StoredMove {
         StoredMove {
             id: self.id.0,
             r#move: Some((&self.order).into()),

@@ -7,6 +7,10 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::stream::{BoxStream, Stream};
 use internal::peer_server::Peer as PeerContract;
+#[cfg_attr(
+    not(test),
+    expect(clippy::wildcard_imports, reason = "the service names most of the messages")
+)]
 use internal::*;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId};
@@ -57,7 +61,7 @@ pub struct TestReplicas {
     /// More replicas, which are not in `endpoints`.
     pub more_replicas: Mutex<Option<Arc<dyn Replicas>>>,
     /// Forwarded operations wait while this is locked.
-    pub gate: tokio::sync::Mutex<()>,
+    pub(crate) gate: tokio::sync::Mutex<()>,
 }
 
 impl Replicas for TestReplicas {
@@ -83,7 +87,7 @@ impl ForwardHandler for TestReplicas {
 pub struct Node {
     pub id: NodeId,
     pub peers: Arc<Peers>,
-    pub inbound: Arc<Inbound>,
+    pub(crate) inbound: Arc<Inbound>,
     pub replicas: Arc<TestReplicas>,
     pub throttle: Arc<SnapshotThrottle>,
     pub received: Arc<Counters>,
@@ -97,7 +101,7 @@ impl Node {
         Self::start_in(cluster(), number, book).await
     }
 
-    pub async fn start_in(cluster: ClusterId, number: u64, book: &Arc<TestAddressBook>) -> Self {
+    pub(crate) async fn start_in(cluster: ClusterId, number: u64, book: &Arc<TestAddressBook>) -> Self {
         let identity = Identity { cluster, node: node_id(number) };
         let folder = tempfile::tempdir().unwrap();
         let disk = Arc::new(DiskMonitor::new(folder.path(), 0).unwrap());

@@ -34,7 +34,7 @@ pub fn is_active() -> bool {
 }
 
 /// Returns a new address, and the connections to it.
-pub fn listen() -> (String, ReceiverStream<io::Result<DuplexStream>>) {
+pub(crate) fn listen() -> (String, ReceiverStream<io::Result<DuplexStream>>) {
     let (listener, connections) = mpsc::channel(BACKLOG);
     LISTENERS.with_borrow_mut(|listeners| {
         let listeners = listeners.as_mut().expect("the test is simulated");

@@ -35,7 +35,7 @@ use crate::snapshot_files::SnapshotFiles;
 use crate::testing::node::{Node, TestAddressBook, node_id};
 
 /// A replica that accepts all requests and records them.
-pub struct Recorder {
+pub(crate) struct Recorder {
     /// Each append takes one permit.
     pub permits: Arc<Semaphore>,
     pub appended: AtomicUsize,

@@ -23,7 +23,7 @@ use crate::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource}
 
 /// A log. Clones share it, so that a replica can be stopped and started again.
 #[derive(Clone, Default)]
-pub struct MemoryLog(Arc<Mutex<Log>>);
+pub(crate) struct MemoryLog(Arc<Mutex<Log>>);
 
 #[derive(Default)]
 struct Log {
@@ -89,7 +89,7 @@ impl RaftLogStorage<TypeConfig> for MemoryLog {
 
 /// A state machine that stores the applied commands in order.
 #[derive(Clone, Default)]
-pub struct MemoryMachine(Arc<Mutex<Machine>>);
+pub(crate) struct MemoryMachine(Arc<Mutex<Machine>>);
 
 #[derive(Clone, Default)]
 struct Machine {
@@ -100,17 +100,17 @@ struct Machine {
 }
 
 impl MemoryMachine {
-    pub fn applied(&self) -> Option<LogId> {
+    pub(crate) fn applied(&self) -> Option<LogId> {
         self.0.lock().applied
     }
 
-    pub fn commands(&self) -> Vec<Bytes> {
+    pub(crate) fn commands(&self) -> Vec<Bytes> {
         self.0.lock().commands.clone()
     }
 }
 
 /// Commands that are written to files of a hundred each.
-pub struct Commands(pub Vec<Bytes>);
+pub(crate) struct Commands(pub Vec<Bytes>);
 
 impl SnapshotSource for Commands {
     fn descriptor(&self) -> Option<state_machine::partition::Descriptor> {

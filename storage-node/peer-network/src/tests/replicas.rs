@@ -17,9 +17,9 @@ use crate::raft_endpoint::RaftEndpoint;
 use crate::testing::node::{Node, TestAddressBook, node_id};
 use crate::vote_guard::VoteGuard;
 
-pub const GROUP: u64 = 7;
+pub(crate) const GROUP: u64 = 7;
 
-pub fn config() -> Arc<Config> {
+pub(crate) fn config() -> Arc<Config> {
     let config = Config {
         heartbeat_interval: 100,
         election_timeout_min: 500,
@@ -34,7 +34,7 @@ pub fn config() -> Arc<Config> {
 }
 
 /// A replica of [`GROUP`] with its log and state machine.
-pub struct Replica {
+pub(crate) struct Replica {
     pub raft: Raft<TypeConfig, MemoryMachine>,
     pub log: MemoryLog,
     pub machine: MemoryMachine,
@@ -42,7 +42,7 @@ pub struct Replica {
 
 impl Replica {
     /// Starts a replica on a node. Both have the same number.
-    pub async fn start(node: &Node, number: u64, log: MemoryLog, guard: VoteGuard) -> Self {
+    pub(crate) async fn start(node: &Node, number: u64, log: MemoryLog, guard: VoteGuard) -> Self {
         let machine = MemoryMachine::default();
         let shown = machine.clone();
         let applied_up_to = Box::new(move || shown.applied());
@@ -56,7 +56,7 @@ impl Replica {
 }
 
 /// Starts three nodes with one replica each. Also returns the number of the leader.
-pub async fn group_of_three(book: &Arc<TestAddressBook>) -> (Vec<Node>, Vec<Replica>, u64) {
+pub(crate) async fn group_of_three(book: &Arc<TestAddressBook>) -> (Vec<Node>, Vec<Replica>, u64) {
     let mut nodes = Vec::new();
     let mut replicas = Vec::new();
     for number in 1..=3 {
@@ -75,7 +75,7 @@ pub async fn group_of_three(book: &Arc<TestAddressBook>) -> (Vec<Node>, Vec<Repl
     (nodes, replicas, leader)
 }
 
-pub async fn leader_of(replica: &Replica) -> u64 {
+pub(crate) async fn leader_of(replica: &Replica) -> u64 {
     let led = replica
         .raft
         .wait(Some(DEADLINE))
@@ -84,12 +84,12 @@ pub async fn leader_of(replica: &Replica) -> u64 {
     led.unwrap().current_leader.unwrap()
 }
 
-pub fn command(number: usize) -> EntryData {
+pub(crate) fn command(number: usize) -> EntryData {
     EntryData(Bytes::from(format!("command {number}")))
 }
 
 /// Writes these commands concurrently.
-pub async fn write(leader: &Replica, numbers: std::ops::Range<usize>) {
+pub(crate) async fn write(leader: &Replica, numbers: std::ops::Range<usize>) {
     futures::future::join_all(numbers.map(|number| write_one(leader, number))).await;
 }
 
@@ -108,7 +108,7 @@ async fn write_one(leader: &Replica, number: usize) {
     }
 }
 
-pub async fn check_all_have(replicas: &[Replica], count: usize) {
+pub(crate) async fn check_all_have(replicas: &[Replica], count: usize) {
     for replica in replicas {
         eventually("a replica applies all commands", || replica.machine.commands().len() >= count).await;
     }

@@ -9,14 +9,14 @@ use crate::check::{Fault, check};
 use crate::load::{Loads, ProcessorTime, Rate};
 use crate::test_cluster::TestCluster;
 
-pub const BUCKETS: usize = 64;
+pub(crate) const BUCKETS: usize = 64;
 /// The processor time of a read, and of a write on the leader and on a follower. They differ from what the planner
 /// assumes.
 const SECONDS: [f64; 3] = [1e-4, 2.4e-4, 0.6e-4];
 /// The time between two plans, and the same in a long run while nothing changes.
 const STEP_MS: [u64; 2] = [2_000, 30_000];
 
-pub struct World {
+pub(crate) struct World {
     pub cluster: TestCluster,
     /// The operations that clients want to make on each bucket. They get fewer if a node is saturated.
     pub demand: BTreeMap<TableId, Vec<Rate>>,
@@ -38,7 +38,7 @@ pub struct World {
 
 /// What has happened within some time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Changes {
+pub(crate) struct Changes {
     pub splits: usize,
     pub merges: usize,
     pub copies: usize,
@@ -47,7 +47,7 @@ pub struct Changes {
 }
 
 impl World {
-    pub fn new(zones: &[&str]) -> Self {
+    pub(crate) fn new(zones: &[&str]) -> Self {
         Self {
             cluster: TestCluster::with_zones(zones),
             demand: BTreeMap::new(),
@@ -65,7 +65,7 @@ impl World {
     }
 
     /// Adds a table whose bytes and operations are spread evenly.
-    pub fn add_table(&mut self, partitions: u16, bytes: u64, demand: Rate) -> TableId {
+    pub(crate) fn add_table(&mut self, partitions: u16, bytes: u64, demand: Rate) -> TableId {
         let map = &self.cluster.map;
         let table = TableId(map.tables.len() as u32 + 1);
         let first = map.partitions.len();
@@ -81,18 +81,18 @@ impl World {
         table
     }
 
-    pub fn set_demand(&mut self, table: TableId, Rate { reads, writes }: Rate) {
+    pub(crate) fn set_demand(&mut self, table: TableId, Rate { reads, writes }: Rate) {
         self.demand.insert(
             table,
             vec![Rate { reads: reads / BUCKETS as f64, writes: writes / BUCKETS as f64 }; BUCKETS],
         );
     }
 
-    pub fn add_nodes(&mut self, zones: &[&str]) {
+    pub(crate) fn add_nodes(&mut self, zones: &[&str]) {
         zones.iter().for_each(|zone| self.cluster.add_node(zone, ""));
     }
 
-    pub fn run(&mut self, seconds: u64) -> Changes {
+    pub(crate) fn run(&mut self, seconds: u64) -> Changes {
         let mut changes = Changes::default();
         let end_ms = self.now_ms + seconds * 1_000;
         while self.now_ms < end_ms {
@@ -113,12 +113,12 @@ impl World {
     }
 
     /// The operations per second that the cluster could serve with this mix, in units of a core's reads.
-    pub fn capacity(&self) -> f64 {
+    pub(crate) fn capacity(&self) -> f64 {
         let all: f64 = self.demand.values().flatten().map(|rate| rate.operations()).sum();
         all / self.highest_utilisation() * SECONDS[0]
     }
 
-    pub fn bytes_by_node(&self) -> Vec<u64> {
+    pub(crate) fn bytes_by_node(&self) -> Vec<u64> {
         let partitions = || self.cluster.map.partitions.values();
         let held = |node| partitions().filter(move |partition| partition.replica_on(node).is_some());
         self.cluster
@@ -128,7 +128,7 @@ impl World {
     }
 
     /// The number of buckets of each partition.
-    pub fn partitions(&self, table: TableId) -> Vec<u16> {
+    pub(crate) fn partitions(&self, table: TableId) -> Vec<u16> {
         self.cluster.map.partitions_of(table).iter().map(|partition| partition.buckets.count()).collect()
     }
 

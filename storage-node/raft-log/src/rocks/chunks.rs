@@ -26,14 +26,14 @@ const CHUNK_BYTES: usize = 256 << 10;
 const HEAD_MARKER: u8 = 0;
 
 /// The value under the key of an entry.
-pub struct Head {
+pub(crate) struct Head {
     entry: Entry,
     /// Zero if the entry is complete.
     pub chunk_bytes: usize,
 }
 
 impl Head {
-    pub fn decode(replica: ReplicaId, index: u64, mut value: &[u8]) -> Result<Self, LogError> {
+    pub(crate) fn decode(replica: ReplicaId, index: u64, mut value: &[u8]) -> Result<Self, LogError> {
         let damaged = |source| LogError::Entry { replica, index, source };
         let mut chunk_bytes = 0;
         if let Some(rest) = value.strip_prefix(&[HEAD_MARKER]) {
@@ -44,12 +44,12 @@ impl Head {
         Ok(Self { entry, chunk_bytes: chunk_bytes as usize })
     }
 
-    pub fn log_id(&self) -> LogId {
+    pub(crate) fn log_id(&self) -> LogId {
         self.entry.log_id
     }
 
     /// Returns the whole entry. The iterator moves from this head to its last chunk.
-    pub fn read_chunks(
+    pub(crate) fn read_chunks(
         self,
         replica: ReplicaId,
         iterator: &mut DBRawIterator<'_>,
@@ -77,7 +77,7 @@ impl Head {
 }
 
 /// Calls `put` with each key and value of an entry.
-pub fn write(
+pub(crate) fn write(
     replica: ReplicaId,
     entry: &Entry,
     mut put: impl FnMut(&[u8], &[u8]) -> Result<(), LogError>,

@@ -49,7 +49,7 @@ const LOG_ID_BYTES: usize = 16;
 #[derive(Debug)]
 pub struct Batch<'a> {
     /// The encoded records, see [`decode`].
-    pub records: &'a [u8],
+    pub(crate) records: &'a [u8],
     /// The length of the batch in its segment.
     pub length: usize,
 }

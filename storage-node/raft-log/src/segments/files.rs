@@ -28,7 +28,7 @@ const UNFINISHED: &str = "unfinished";
 
 /// The folder of the segments, and the files that are ready for use.
 #[derive(Debug)]
-pub struct Files {
+pub(crate) struct Files {
     folder: PathBuf,
     max_bytes: u64,
     /// Segments that can be reused.
@@ -45,7 +45,7 @@ struct Preparation {
 
 impl Files {
     /// Opens or creates the folder. Returns the numbers of its segments, too.
-    pub fn open(folder: PathBuf, most_bytes: u64) -> Result<(Self, Vec<u64>), LogError> {
+    pub(crate) fn open(folder: PathBuf, most_bytes: u64) -> Result<(Self, Vec<u64>), LogError> {
         let failed = |source| LogError::File { path: folder.clone(), source };
         fs::create_dir_all(&folder).map_err(failed)?;
         let mut numbers = Vec::new();
@@ -61,18 +61,18 @@ impl Files {
     }
 
     /// The path of a segment.
-    pub fn path(&self, number: u64) -> PathBuf {
+    pub(crate) fn path(&self, number: u64) -> PathBuf {
         self.folder.join(format!("{number:010}.{EXTENSION}"))
     }
 
     /// Opens an existing segment.
-    pub fn existing(&self, number: u64) -> Result<SyncedFile, LogError> {
+    pub(crate) fn existing(&self, number: u64) -> Result<SyncedFile, LogError> {
         let path = self.path(number);
         SyncedFile::open(&path).map_err(|source| LogError::File { path, source })
     }
 
     /// Keeps a segment that is no longer needed for reuse, or deletes it.
-    pub fn free(&mut self, number: u64) -> Result<(), LogError> {
+    pub(crate) fn free(&mut self, number: u64) -> Result<(), LogError> {
         if self.free.len() < MAX_FREE_SEGMENTS {
             self.free.push(number);
             return Ok(());
@@ -82,7 +82,7 @@ impl Files {
     }
 
     /// Creates a segment. `length` is the length of the previous one.
-    pub fn create(&mut self, number: u64, length: u64) -> Result<(SyncedFile, u64), LogError> {
+    pub(crate) fn create(&mut self, number: u64, length: u64) -> Result<(SyncedFile, u64), LogError> {
         let path = self.path(number);
         let failed = |source| LogError::File { path: path.clone(), source };
         let from = match self.free.pop() {

@@ -11,20 +11,20 @@ use std::path::Path;
 use rustix::fs::OFlags;
 
 /// Disks have blocks of this size, or of a fraction of it.
-pub const BLOCK_BYTES: usize = 4096;
+pub(crate) const BLOCK_BYTES: usize = 4096;
 /// The size of the buffer that is kept for the next batch. Few batches are larger.
-pub const MAX_KEPT_BUFFER_BYTES: usize = 3 << 20;
+pub(crate) const MAX_KEPT_BUFFER_BYTES: usize = 3 << 20;
 
 /// The file, with a buffer for aligned writes.
 #[derive(Debug)]
-pub struct SyncedFile {
+pub(crate) struct SyncedFile {
     file: File,
     memory: Vec<u8>,
 }
 
 impl SyncedFile {
     /// Opens an existing file.
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let open = |flags: OFlags| {
             OpenOptions::new().write(true).custom_flags(flags.bits().cast_signed()).open(path)
         };
@@ -36,7 +36,7 @@ impl SyncedFile {
     }
 
     /// Writes whole blocks at a block boundary. The rest of the last block is filled with zeros.
-    pub fn write(&mut self, bytes: &[u8], at: u64) -> io::Result<()> {
+    pub(crate) fn write(&mut self, bytes: &[u8], at: u64) -> io::Result<()> {
         let offsets = (at..).step_by(MAX_KEPT_BUFFER_BYTES);
         bytes.chunks(MAX_KEPT_BUFFER_BYTES).zip(offsets).try_for_each(|(part, at)| self.write_part(part, at))
     }

@@ -22,7 +22,7 @@ use crate::type_config::{Entry, LogId, Vote};
 
 /// The state of all replicas.
 #[derive(Debug, Default)]
-pub struct Tail {
+pub(crate) struct Tail {
     replicas: BTreeMap<ReplicaId, Replica>,
     /// Replicas whose state in the database is outdated.
     changed: BTreeSet<ReplicaId>,
@@ -48,7 +48,7 @@ struct Replica {
 
 /// What must be written to the database before a segment can be reused.
 #[derive(Debug, Default)]
-pub struct CheckpointStep {
+pub(crate) struct CheckpointStep {
     /// The records to write.
     pub records: Vec<Record>,
     /// How many entries of each replica these are.
@@ -59,14 +59,14 @@ pub struct CheckpointStep {
 
 impl CheckpointStep {
     /// Whether no entries are left to move. Once this is written, the segment is no longer needed.
-    pub fn is_last(&self) -> bool {
+    pub(crate) fn is_last(&self) -> bool {
         self.moved.is_empty()
     }
 }
 
 impl Tail {
     /// Loads the state from the database.
-    pub fn load(database: &impl LogEngine) -> Result<Self, LogError> {
+    pub(crate) fn load(database: &impl LogEngine) -> Result<Self, LogError> {
         let mut replicas: BTreeMap<_, _> =
             database.replicas()?.into_iter().map(|replica| (replica, Replica::default())).collect();
         for record in database.replica_records()? {
@@ -94,7 +94,7 @@ impl Tail {
     }
 
     /// Applies records that were written to a segment.
-    pub fn apply(&mut self, records: &[Record], segment: u64) {
+    pub(crate) fn apply(&mut self, records: &[Record], segment: u64) {
         for record in records {
             let id = record.replica();
             let replica = self.replicas.entry(id).or_default();
@@ -122,7 +122,7 @@ impl Tail {
 
     /// What must be written to the database for a segment: about `max_bytes` of entries of these
     /// replicas and, once none are left, the state of all changed replicas.
-    pub fn next_checkpoint_step(
+    pub(crate) fn next_checkpoint_step(
         &self,
         segment: u64,
         replicas: &BTreeSet<ReplicaId>,
@@ -156,7 +156,7 @@ impl Tail {
     }
 
     /// Updates the state after the records were written to the database.
-    pub fn apply_checkpoint_step(&mut self, debt: CheckpointStep) {
+    pub(crate) fn apply_checkpoint_step(&mut self, debt: CheckpointStep) {
         for id in debt.updated {
             self.changed.remove(&id);
             let Some(replica) = self.replicas.get_mut(&id) else { continue };
@@ -177,7 +177,12 @@ impl Tail {
     }
 
     /// Splits a range of entries: the part in the database, and the entries in memory.
-    pub fn entries(&self, id: ReplicaId, range: &Range<u64>, max_bytes: usize) -> (Range<u64>, Vec<Entry>) {
+    pub(crate) fn entries(
+        &self,
+        id: ReplicaId,
+        range: &Range<u64>,
+        max_bytes: usize,
+    ) -> (Range<u64>, Vec<Entry>) {
         let Some(replica) = self.replicas.get(&id) else { return (0..0, Vec::new()) };
         let settled = range.start.max(replica.in_database.start)..range.end.min(replica.in_database.end);
         let first = replica.entries.front().map_or(0, |(_, entry)| entry.log_id.index());
@@ -191,7 +196,7 @@ impl Tail {
 
     /// The positions of a replica's log. If its last entry is in the database, its index is
     /// returned as well.
-    pub fn positions(&self, id: ReplicaId) -> (Positions, Option<u64>) {
+    pub(crate) fn positions(&self, id: ReplicaId) -> (Positions, Option<u64>) {
         let Some(replica) = self.replicas.get(&id) else { return Default::default() };
         let last = replica.entries.back().map(|(_, entry)| entry.log_id);
         let there = (last.is_none() && !replica.in_database.is_empty()).then(|| replica.in_database.end - 1);
@@ -200,17 +205,17 @@ impl Tail {
     }
 
     /// The records of all replicas, ordered by id.
-    pub fn replica_records(&self) -> Vec<ReplicaRecord> {
+    pub(crate) fn replica_records(&self) -> Vec<ReplicaRecord> {
         self.replicas.values().filter_map(|replica| replica.record.clone()).collect()
     }
 
     /// All replicas with any data, ordered by id.
-    pub fn replicas(&self) -> Vec<ReplicaId> {
+    pub(crate) fn replicas(&self) -> Vec<ReplicaId> {
         self.replicas.iter().filter(|(_, replica)| !replica.is_empty()).map(|(id, _)| *id).collect()
     }
 
     /// The last purged entry of each replica.
-    pub fn purged(&self) -> Vec<(ReplicaId, LogId)> {
+    pub(crate) fn purged(&self) -> Vec<(ReplicaId, LogId)> {
         self.replicas.iter().filter_map(|(id, replica)| Some((*id, replica.purged?))).collect()
     }
 

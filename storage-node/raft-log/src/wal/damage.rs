@@ -23,11 +23,11 @@ const LAST: u8 = 4;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The position of the damage.
-    pub offset: u64,
+    pub(crate) offset: u64,
     /// The start of the damaged record. A file that is cut here is valid.
     pub record_start: u64,
     /// The kind of damage.
-    pub what: &'static str,
+    pub(crate) what: &'static str,
     /// Whether a later record follows. It was written after this one had been synced.
     pub later_record: bool,
 }

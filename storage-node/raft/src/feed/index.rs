@@ -29,15 +29,15 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queues().next().is_none()
     }
 
-    pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
+    pub(crate) fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.keys.values().chain(self.prefixes.values()).chain(self.ranges.values()).chain(&self.messages)
     }
 
-    pub fn queue_for(&mut self, interest: &Interest, since: u64, memory: Reservation) -> Arc<Queue> {
+    pub(crate) fn queue_for(&mut self, interest: &Interest, since: u64, memory: Reservation) -> Arc<Queue> {
         let since = since.max(self.complete_since);
         let create = || Arc::new(Queue::new(interest.clone(), since, memory));
         Arc::clone(match interest {
@@ -48,7 +48,7 @@ impl Index {
         })
     }
 
-    pub fn remove(&mut self, interest: &Interest) {
+    pub(crate) fn remove(&mut self, interest: &Interest) {
         match interest {
             Interest::Key(key) => self.keys.remove(key),
             Interest::Prefix(prefix) => self.prefixes.remove(prefix),
@@ -58,7 +58,7 @@ impl Index {
     }
 
     /// Queues all changes up to a revision, or marks them as missing. Returns the queues to wake.
-    pub fn dispatch(&self, changes: &[ChangeRef], up_to: u64) -> Vec<Arc<Queue>> {
+    pub(crate) fn dispatch(&self, changes: &[ChangeRef], up_to: u64) -> Vec<Arc<Queue>> {
         let keys = changes.iter().filter_map(|seen| seen.change()?.key());
         let range_steps = self.ranges.len() * keys.map(|key| match_steps(key)).sum::<usize>();
         // Each range is compared with each key. The other interests must not lose their steps to that.
@@ -82,7 +82,7 @@ impl Index {
     }
 
     /// Marks the changes up to a revision as missing in all queues, and returns these.
-    pub fn skip_to(&self, up_to: u64) -> Vec<Arc<Queue>> {
+    pub(crate) fn skip_to(&self, up_to: u64) -> Vec<Arc<Queue>> {
         skip(self.queues(), up_to)
     }
 

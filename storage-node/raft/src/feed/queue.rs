@@ -74,7 +74,7 @@ pub(super) fn push_to_all(seen: &ChangeRef, queues: &[&Arc<Queue>], changed: &mu
 }
 
 impl Queue {
-    pub fn new(interest: Interest, since: u64, memory: Reservation) -> Self {
+    pub(crate) fn new(interest: Interest, since: u64, memory: Reservation) -> Self {
         let state = State {
             since,
             changes: VecDeque::new(),
@@ -88,7 +88,7 @@ impl Queue {
     }
 
     /// Returns the id of the new subscriber.
-    pub fn subscribe(&self, partition: PartitionId, signal: &Arc<Signal>) -> u64 {
+    pub(crate) fn subscribe(&self, partition: PartitionId, signal: &Arc<Signal>) -> u64 {
         let state = &mut *self.state.lock();
         state.next_subscriber += 1;
         state.subscribers.insert(state.next_subscriber, (partition, Arc::clone(signal)));
@@ -96,7 +96,7 @@ impl Queue {
     }
 
     /// Returns whether it was the last subscriber.
-    pub fn unsubscribe(&self, subscriber: u64) -> bool {
+    pub(crate) fn unsubscribe(&self, subscriber: u64) -> bool {
         let subscribers = &mut self.state.lock().subscribers;
         subscribers.remove(&subscriber);
         if subscribers.len() < subscribers.capacity() / 4 {
@@ -105,7 +105,7 @@ impl Queue {
         subscribers.is_empty()
     }
 
-    pub fn between(&self, after: u64, up_to: u64) -> Option<Vec<Arc<QueuedChange>>> {
+    pub(crate) fn between(&self, after: u64, up_to: u64) -> Option<Vec<Arc<QueuedChange>>> {
         let state = self.state.lock();
         if state.since > after {
             return None;
@@ -114,11 +114,11 @@ impl Queue {
         Some(state.changes.range(from..).take_while(|queued| queued.revision() <= up_to).cloned().collect())
     }
 
-    pub fn clear_up_to(&self, revision: u64) {
+    pub(crate) fn clear_up_to(&self, revision: u64) {
         self.state.lock().clear_up_to(revision);
     }
 
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         let mut state = self.state.lock();
         state.wake_pending = false;
         state.subscribers.values().for_each(|(partition, signal)| signal.raise(*partition));

@@ -21,7 +21,7 @@ use crate::proposals::QueueHold;
 #[derive(Debug)]
 pub struct WriteHold {
     /// The term in which the writes are held.
-    pub term: u64,
+    pub(crate) term: u64,
     /// When they continue.
     pub until: Instant,
     queue: QueueHold,

@@ -22,7 +22,7 @@ const QUORUM_TIMEOUT_FACTOR: u32 = 2;
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state that decides about reads at the leader.
-pub struct Leadership {
+pub(crate) struct Leadership {
     pub(super) replica: ReplicaId,
     pub(super) raft: RaftHandle,
     pub(super) applied: Arc<AppliedState>,
@@ -88,7 +88,7 @@ impl Leadership {
     }
 
     /// Sends heartbeats until a quarter of Raft's own lease is left. Raft rejects writes without it.
-    pub async fn renew_lease(&self) {
+    pub(crate) async fn renew_lease(&self) {
         let began = TypeConfig::now();
         let is_renewed = |metrics: &RaftMetrics<TypeConfig>| {
             metrics

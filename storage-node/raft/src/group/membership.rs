@@ -88,7 +88,7 @@ impl Group {
 
     /// Transfers leadership to the voter with the longest log, if this replica is the leader.
     /// Returns false if there is no such voter.
-    pub async fn hand_over(&self, excluded: &BTreeSet<NodeId>) -> Result<bool, GroupError> {
+    pub(crate) async fn hand_over(&self, excluded: &BTreeSet<NodeId>) -> Result<bool, GroupError> {
         if !self.is_leader() {
             return Ok(false);
         }

@@ -56,7 +56,7 @@ impl Group {
 
     /// Starts an election at once. Only for a group that has had no leader yet, because no replica
     /// is bound to another leader.
-    pub async fn campaign(&self) {
+    pub(crate) async fn campaign(&self) {
         let deadline = clock::now() + CAMPAIGN_TIMEOUT;
         let mut delay = RETRY_DELAY;
         while self.leader().is_none() && clock::now() < deadline {
@@ -88,7 +88,7 @@ impl Group {
 
     /// Whether a follower is missing entries from before the last split or merge, as far as is
     /// known.
-    pub fn has_follower_before_reshaping(&self) -> bool {
+    pub(crate) fn has_follower_before_reshaping(&self) -> bool {
         let since = self.applied.descriptor().map_or(0, |owned| owned.reshaped_at);
         self.first_missing().any <= since
     }
@@ -96,7 +96,7 @@ impl Group {
     /// Purges the log from before the last split or merge, once its effects are on disk. New
     /// replicas must not apply these entries. They contain writes to keys of other partitions, and
     /// writes that were rejected while the partition was frozen.
-    pub async fn purge_log_before_reshaping(&self) -> Result<(), GroupError> {
+    pub(crate) async fn purge_log_before_reshaping(&self) -> Result<(), GroupError> {
         let since = self.applied.descriptor().map_or(0, |owned| owned.reshaped_at);
         if since == 0 || self.purge_index() >= Some(since) {
             return Ok(());

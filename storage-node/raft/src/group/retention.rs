@@ -29,7 +29,7 @@ const TRANSFER_SPARE_FACTOR: u64 = 3;
 
 /// The first entry that some follower is missing. Only a leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FirstMissing {
+pub(crate) struct FirstMissing {
     /// Among all followers.
     pub any: u64,
     /// Among the followers whose node responds.
@@ -38,12 +38,12 @@ pub struct FirstMissing {
 
 impl FirstMissing {
     /// No follower is missing anything.
-    pub const NOTHING: Self = Self { any: u64::MAX, responsive: u64::MAX };
+    pub(crate) const NOTHING: Self = Self { any: u64::MAX, responsive: u64::MAX };
 }
 
 /// The limits for the retained entries.
 #[derive(Debug, Clone, Copy)]
-pub struct RetentionLimits {
+pub(crate) struct RetentionLimits {
     /// The size of a snapshot of the partition.
     pub snapshot_bytes: u64,
     /// The space that may be written before the disk is nearly full, or this group's share of it.
@@ -53,7 +53,7 @@ pub struct RetentionLimits {
 impl RetentionLimits {
     /// The limits while a follower receives a snapshot, which is useless without the entries after it. They may use
     /// most of the spare space of the whole disk, but not all: the disk would then reject writes.
-    pub fn during_transfer(self, disk_spare_bytes: u64) -> Self {
+    pub(crate) fn during_transfer(self, disk_spare_bytes: u64) -> Self {
         let spare_bytes = disk_spare_bytes.saturating_mul(TRANSFER_SPARE_FACTOR * SPARE_SPACE_DIVISOR);
         Self { spare_bytes: spare_bytes.max(self.spare_bytes), ..self }
     }
@@ -61,7 +61,7 @@ impl RetentionLimits {
 
 /// The flush points that determine what is purged.
 #[derive(Debug, Default)]
-pub struct Retention {
+pub(crate) struct Retention {
     /// The last entry of each flush point, and the size of all entries that were applied by then.
     /// Flush points are dropped once enough was applied since.
     flush_points: VecDeque<(u64, u64)>,
@@ -72,7 +72,7 @@ pub struct Retention {
 impl Retention {
     /// Records that the state is flushed up to `entry`. `bytes` is the size of all entries that are
     /// applied by now. Returns the last entry that may be purged.
-    pub fn record_flush(
+    pub(crate) fn record_flush(
         &mut self,
         entry: u64,
         bytes: u64,

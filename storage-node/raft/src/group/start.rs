@@ -29,7 +29,7 @@ use crate::timers::endpoint::TimersEndpoint;
 use crate::timers::{self, Timers};
 
 /// The configuration and dependencies of a replica.
-pub struct StartOptions {
+pub(crate) struct StartOptions {
     pub group: PartitionId,
     pub replica: ReplicaId,
     /// The initial state, used if the replica has no records yet.
@@ -101,7 +101,7 @@ fn config(group: PartitionId, timing: Timing) -> Config {
 impl Group {
     /// Starts a replica from its state on disk. Returns once all entries known to be committed are
     /// applied.
-    pub async fn start(start: StartOptions) -> Result<Arc<Self>, StartError> {
+    pub(crate) async fn start(start: StartOptions) -> Result<Arc<Self>, StartError> {
         let StartOptions {
             group,
             replica,

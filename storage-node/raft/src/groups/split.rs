@@ -49,7 +49,7 @@ pub(super) enum InitialState {
 /// Partitions that were split off and have no replica on this node yet. They own their buckets from
 /// the write that creates them. New replicas of other partitions must wait for them.
 #[derive(Debug)]
-pub struct SplitChildren {
+pub(crate) struct SplitChildren {
     waiting: Mutex<HashMap<PartitionId, Descriptor>>,
     to_adopt: mpsc::UnboundedSender<SplitChild>,
 }
@@ -61,12 +61,12 @@ impl SplitChildren {
     }
 
     /// Registers a partition that is about to be written.
-    pub fn register(&self, seeded: &SplitChild) {
+    pub(crate) fn register(&self, seeded: &SplitChild) {
         self.waiting.lock().insert(seeded.group, seeded.descriptor);
     }
 
     /// Has the replica created. The partition's state is written.
-    pub fn create_replica(&self, seeded: SplitChild) {
+    pub(crate) fn create_replica(&self, seeded: SplitChild) {
         // If the node is shutting down, its next start finds the partition.
         let _ = self.to_adopt.send(seeded);
     }

@@ -32,7 +32,7 @@ const COPIES_OF_EFFECTS: usize = 6;
 const MAX_LAGGING_EFFECT_BYTES: usize = 192 << 10;
 
 /// Creates the entries of a group. It gives each evaluation its thread and its memory.
-pub struct EvaluationDriver {
+pub(crate) struct EvaluationDriver {
     group: PartitionId,
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
@@ -80,7 +80,7 @@ struct Job {
 }
 
 impl EvaluationDriver {
-    pub fn new(
+    pub(crate) fn new(
         group: PartitionId,
         engine: Arc<dyn StateEngine>,
         applied: Arc<AppliedState>,
@@ -257,7 +257,7 @@ impl EvaluationDriver {
 }
 
 impl TierMemory {
-    pub fn user(&self) -> UserId {
+    pub(crate) fn user(&self) -> UserId {
         self.reservation.holder().user
     }
 }

@@ -12,7 +12,7 @@ const MIN_ROUND_TRIP: Duration = Duration::from_micros(400);
 
 /// The latency of the entries of one group.
 #[derive(Debug)]
-pub struct Latency {
+pub(crate) struct Latency {
     /// The round trip to the nearest majority.
     pub round_trip: Duration,
     /// The moving average of the rest.
@@ -20,16 +20,16 @@ pub struct Latency {
 }
 
 impl Latency {
-    pub fn new(round_trip: Duration) -> Self {
+    pub(crate) fn new(round_trip: Duration) -> Self {
         Self { round_trip, service_time: Duration::from_millis(1) }
     }
 
-    pub fn is_network_slow(&self) -> bool {
+    pub(crate) fn is_network_slow(&self) -> bool {
         self.round_trip >= MIN_ROUND_TRIP.max(self.service_time / MIN_ROUND_TRIP_DIVISOR)
     }
 
     /// Records the time from the proposal of an entry to its result. A single stall changes little.
-    pub fn record(&mut self, latency: Duration) {
+    pub(crate) fn record(&mut self, latency: Duration) {
         let sample = latency.saturating_sub(self.round_trip).min(self.service_time * 3 + MIN_ROUND_TRIP);
         self.service_time = (self.service_time * 7 + sample) / 8;
     }

@@ -49,7 +49,7 @@ pub(super) struct Limits {
 }
 
 /// Proposes the entries of a group.
-pub struct Proposer {
+pub(crate) struct Proposer {
     pub proposals: Arc<Proposals>,
     pub raft: RaftHandle,
     /// None for the meta group, which never waits for its turn.
@@ -63,7 +63,7 @@ pub struct Proposer {
 
 impl Proposer {
     /// Proposes entries until the queue is closed.
-    pub async fn run(self, mut driver: EvaluationDriver) {
+    pub(crate) async fn run(self, mut driver: EvaluationDriver) {
         let proposals = &*self.proposals;
         let mut results = FuturesOrdered::new();
         let mut in_flight = VecDeque::<(Instant, Option<EntryTurn>)>::new();

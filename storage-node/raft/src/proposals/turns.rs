@@ -28,14 +28,14 @@ pub(super) struct Turns {
 
 impl Turns {
     /// Whether a proposal may leave the queue once it has its turn.
-    pub fn is_ready(&self, queued: &QueuedProposal) -> bool {
+    pub(crate) fn is_ready(&self, queued: &QueuedProposal) -> bool {
         queued.user().is_none_or(|user| !self.awaiting_memory.contains(&user))
             && !self.awaits_prefetch(queued)
     }
 
     /// An operation also waits for the earlier ones of its user, which may be from the same pipeline. A Redis
     /// connection has only one request at a time in a partition.
-    pub fn awaits_prefetch(&self, queued: &QueuedProposal) -> bool {
+    pub(crate) fn awaits_prefetch(&self, queued: &QueuedProposal) -> bool {
         let Some(WriteRequest::Operation { request, user, .. }) = queued.proposal.write() else {
             return false;
         };
@@ -44,7 +44,7 @@ impl Turns {
     }
 
     /// The users whose writes stay in the queue for now.
-    pub fn skipped_users(&mut self, queue: &VecDeque<QueuedProposal>) -> Vec<UserId> {
+    pub(crate) fn skipped_users(&mut self, queue: &VecDeque<QueuedProposal>) -> Vec<UserId> {
         let mut skipped: Vec<_> = self.awaiting_memory.iter().copied().collect();
         let Some(oldest) = queue.front().filter(|_| !self.virtual_clocks.is_empty()) else { return skipped };
         self.virtual_clocks.retain(|_, at| *at > oldest.queued_at);

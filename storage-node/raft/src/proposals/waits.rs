@@ -17,7 +17,11 @@ impl Proposals {
 
     /// Adds the proposals that have no result. `commit` is what the entries in flight wait for. The waits of
     /// prefetches, and of the proposer itself at a limit, are counted where they happen.
-    pub fn count_waits(&self, commit: impl FnOnce() -> WaitCause, add: &mut impl FnMut(WaitCause, usize)) {
+    pub(crate) fn count_waits(
+        &self,
+        commit: impl FnOnce() -> WaitCause,
+        add: &mut impl FnMut(WaitCause, usize),
+    ) {
         let pending = Arc::strong_count(&self.pending) - 1;
         if pending == 0 {
             return;

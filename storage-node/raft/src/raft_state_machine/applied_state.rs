@@ -84,7 +84,7 @@ impl AppliedState {
 
     /// Waits until no more entries of the group are applied. The shutdown of Raft does not wait for
     /// that: queued entries are still applied, and must not write to data that is being deleted.
-    pub async fn ended(&self) {
+    pub(crate) async fn ended(&self) {
         self.ended.cancelled().await;
     }
 
@@ -94,7 +94,7 @@ impl AppliedState {
     }
 
     /// Gives up the buckets of a stopped replica, so that reads that are still in progress fail.
-    pub fn take_descriptor(&self) -> Option<Descriptor> {
+    pub(crate) fn take_descriptor(&self) -> Option<Descriptor> {
         self.descriptor.write().take()
     }
 
@@ -125,18 +125,13 @@ impl AppliedState {
         self.settings.read().as_ref().is_some_and(|settings| !settings.unwatched)
     }
 
-    /// The version of the table's settings; 0 without settings.
-    pub fn settings_version(&self) -> u64 {
-        self.settings.read().as_ref().map_or(0, |settings| settings.table().version)
-    }
-
     /// The progress of each index.
-    pub fn indexes(&self) -> Vec<IndexReport> {
+    pub(crate) fn indexes(&self) -> Vec<IndexReport> {
         self.indexes.read().clone()
     }
 
     /// Whether the leader reads the item that a plain put replaces.
-    pub fn reads_replaced_items(&self) -> bool {
+    pub(crate) fn reads_replaced_items(&self) -> bool {
         self.reads_replaced_items.load(Ordering::Relaxed)
     }
 
@@ -173,18 +168,18 @@ impl AppliedState {
     }
 
     /// The earliest time at which an item may expire.
-    pub fn next_due_ms(&self) -> u64 {
+    pub(crate) fn next_due_ms(&self) -> u64 {
         self.next_due_ms.load(Ordering::Acquire)
     }
 
     /// Resets the earliest expiry before the expiry index is searched for it. Entries that are
     /// applied during the search record their own. Returns the previous value.
-    pub fn reset_next_due(&self) -> u64 {
+    pub(crate) fn reset_next_due(&self) -> u64 {
         self.next_due_ms.swap(u64::MAX, Ordering::AcqRel)
     }
 
     /// Records the earliest expiry that a search of the expiry index found.
-    pub fn note_due(&self, expires_at_ms: u64) {
+    pub(crate) fn note_due(&self, expires_at_ms: u64) {
         self.next_due_ms.fetch_min(expires_at_ms, Ordering::AcqRel);
     }
 
@@ -199,12 +194,12 @@ impl AppliedState {
     }
 
     /// The size of all commands that were applied since this replica was started.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// The moving average of an entry's size.
-    pub fn entry_bytes(&self) -> u64 {
+    pub(crate) fn entry_bytes(&self) -> u64 {
         self.entry_bytes.load(Ordering::Relaxed)
     }
 
@@ -215,7 +210,7 @@ impl AppliedState {
     }
 
     /// The reads from the disk that a replay of the log would need after a crash.
-    pub fn replay_reads(&self) -> u64 {
+    pub(crate) fn replay_reads(&self) -> u64 {
         self.replay_reads.load(Ordering::Relaxed)
     }
 
@@ -225,7 +220,7 @@ impl AppliedState {
     }
 
     /// Records that the state is flushed, or is about to be.
-    pub fn reset_replay_reads(&self) {
+    pub(crate) fn reset_replay_reads(&self) {
         self.flushed_revision.store(self.progress().counter, Ordering::Relaxed);
         self.replay_reads.store(0, Ordering::Relaxed);
     }

@@ -24,14 +24,14 @@ use crate::{Group, GroupError};
 
 pub const PARENT: PartitionId = PartitionId(1);
 pub const CHILD: PartitionId = PartitionId(2);
-pub const SPLIT_BUCKET: u16 = 32;
+pub(crate) const SPLIT_BUCKET: u16 = 32;
 
 /// A set of nodes and the metadata that they follow.
 pub struct TestCluster {
     pub meta: MetaState,
     pub hosts: Vec<Host>,
     /// The hosts that are stopped.
-    pub stopped: Vec<usize>,
+    pub(crate) stopped: Vec<usize>,
 }
 
 impl TestCluster {
@@ -84,7 +84,7 @@ impl TestCluster {
         map
     }
 
-    pub fn running_hosts(&self) -> impl Iterator<Item = &Host> {
+    pub(crate) fn running_hosts(&self) -> impl Iterator<Item = &Host> {
         self.hosts.iter().enumerate().filter(|(at, _)| !self.stopped.contains(at)).map(|(_, host)| host)
     }
 
@@ -150,7 +150,7 @@ impl TestCluster {
         split
     }
 
-    pub fn order_split_of(&mut self, partition: PartitionId, at: u16) -> Split {
+    pub(crate) fn order_split_of(&mut self, partition: PartitionId, at: u16) -> Split {
         self.apply_meta(Command::StartSplit(StartSplit { partition: partition.0, first_bucket: at.into() }));
         let (_, pending) = self.meta.active_splits().next().unwrap();
         Split {
@@ -218,7 +218,7 @@ impl TestCluster {
     }
 }
 
-pub fn owner_of(key: &str) -> PartitionId {
+pub(crate) fn owner_of(key: &str) -> PartitionId {
     let bucket = BucketCount::DEFAULT.bucket_of_key(key.as_bytes());
     if bucket < Bucket(SPLIT_BUCKET) { PARENT } else { CHILD }
 }

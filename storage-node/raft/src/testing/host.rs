@@ -56,7 +56,7 @@ impl Host {
         self.start_again().await;
     }
 
-    pub async fn start_again(&mut self) {
+    pub(crate) async fn start_again(&mut self) {
         self.log = open_log(&self.disk, Arc::default());
         let engine: Arc<dyn StateEngine> = Arc::clone(&self.state) as _;
         self.groups = open_groups(&self.node, &self.log, &engine).await;
@@ -75,7 +75,7 @@ impl Host {
 }
 
 /// In simulated time, a write to a stalled disk takes longer than any test.
-pub fn open_log(disk: &Arc<MemoryEngine>, is_stalled: Arc<AtomicBool>) -> Arc<Log> {
+pub(crate) fn open_log(disk: &Arc<MemoryEngine>, is_stalled: Arc<AtomicBool>) -> Arc<Log> {
     let engine = Arc::clone(disk) as _;
     let options = LogOptions::default();
     if simulated::is_active() {

@@ -35,7 +35,7 @@ use crate::{Group, GroupError, Timing};
 
 pub const GROUP: PartitionId = PartitionId(7);
 
-pub const TIMING: Timing = Timing {
+pub(crate) const TIMING: Timing = Timing {
     heartbeat_interval: Duration::from_millis(100),
     election_timeout_min: Duration::from_millis(500),
     election_timeout_max: Duration::from_millis(1000),

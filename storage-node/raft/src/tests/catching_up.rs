@@ -100,7 +100,7 @@ pub(super) struct DelayedEndpoint {
 
 impl DelayedEndpoint {
     /// Also delays the responses to heartbeats.
-    pub fn always(inner: Arc<dyn Endpoint>, heartbeat_delay: Duration) -> Self {
+    pub(crate) fn always(inner: Arc<dyn Endpoint>, heartbeat_delay: Duration) -> Self {
         Self { inner, is_slow: Arc::new(true.into()), heartbeat_delay, loses_appends: false }
     }
 }

@@ -51,13 +51,13 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub fn new(processors: f64) -> Self {
+    pub(crate) fn new(processors: f64) -> Self {
         let max_heartbeats = (processors * MAX_HEARTBEATS_PER_PROCESSOR).max(1.0);
         Self { heartbeats: max_heartbeats, max_heartbeats, average_lateness: Duration::ZERO }
     }
 
     /// Records how late a check has begun, and whether the node lacks processor time.
-    pub fn adapt(&mut self, lateness: Duration, is_busy: bool) {
+    pub(crate) fn adapt(&mut self, lateness: Duration, is_busy: bool) {
         let factor = if is_busy { SHRINK_FACTOR } else { GROWTH_FACTOR };
         self.heartbeats = (self.heartbeats * factor).clamp(1.0, self.max_heartbeats);
         let sum = self.average_lateness * (AVERAGED_CHECKS - 1) + lateness.min(MAX_LATENESS);
@@ -65,13 +65,13 @@ impl Budget {
     }
 
     /// How long an election may take on this node, beyond its normal timeout. An earlier attempt would cancel it.
-    pub fn election_time(&self) -> Duration {
+    pub(crate) fn election_time(&self) -> Duration {
         self.average_lateness * WAITS_PER_ELECTION
     }
 
     /// Says for each claim whether it is granted. Each kind of tick has a queue for urgent claims and one for the
     /// others. Each queue has the whole budget and serves its oldest claims, so none waits forever.
-    pub fn grant<T>(&self, mut claims: Vec<(T, Claim)>) -> impl Iterator<Item = (T, Claim, bool)> {
+    pub(crate) fn grant<T>(&self, mut claims: Vec<(T, Claim)>) -> impl Iterator<Item = (T, Claim, bool)> {
         // The followers of a lost node begin with different groups, which avoids split votes.
         claims.sort_unstable_by_key(|(_, claim)| (claim.since, claim.replica.0.wrapping_mul(SPREAD_FACTOR)));
         let mut queue_lengths = BTreeMap::new();
@@ -83,7 +83,7 @@ impl Budget {
     }
 
     #[expect(clippy::cast_sign_loss, reason = "the budget is at least 1")]
-    pub fn ticks(&self, tick: Tick) -> usize {
+    pub(crate) fn ticks(&self, tick: Tick) -> usize {
         match tick {
             Tick::Heartbeat => self.heartbeats as usize,
             Tick::Election => (self.heartbeats as usize).div_ceil(ELECTION_COST),

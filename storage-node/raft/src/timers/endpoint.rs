@@ -21,14 +21,18 @@ use crate::min_log_index::MinLogIndex;
 use crate::raft_state_machine::StateMachine;
 
 /// Rejects vote requests while the replica relies on a leader. Rejects entries and snapshots as [`MinLogIndex`] says.
-pub struct TimersEndpoint {
+pub(crate) struct TimersEndpoint {
     inner: RaftEndpoint<StateMachine>,
     min_index: Arc<MinLogIndex>,
     timers: Arc<Timers>,
 }
 
 impl TimersEndpoint {
-    pub fn new(inner: RaftEndpoint<StateMachine>, min_index: MinLogIndex, timers: Arc<Timers>) -> Self {
+    pub(crate) fn new(
+        inner: RaftEndpoint<StateMachine>,
+        min_index: MinLogIndex,
+        timers: Arc<Timers>,
+    ) -> Self {
         Self { inner, min_index: Arc::new(min_index), timers }
     }
 }

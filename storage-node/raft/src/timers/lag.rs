@@ -11,7 +11,7 @@ use tokio::time::Instant;
 const MAX_LAG: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Lag {
+pub(crate) enum Lag {
     /// The replica has not kept up with a leader since its start, and has not had the time for it.
     #[default]
     Unknown,
@@ -38,16 +38,16 @@ pub(super) struct LagMeter {
 }
 
 impl LagMeter {
-    pub fn lag(&self) -> Lag {
+    pub(crate) fn lag(&self) -> Lag {
         self.lag
     }
 
     /// Whether the lag can change without a message.
-    pub fn is_measuring(&self) -> bool {
+    pub(crate) fn is_measuring(&self) -> bool {
         self.target.is_some()
     }
 
-    pub fn record(&mut self, indexes: Indexes, now: Instant) {
+    pub(crate) fn record(&mut self, indexes: Indexes, now: Instant) {
         let Indexes { applied, committed, is_of_current_term } = indexes;
         let Some(committed) = committed else { return };
         let is_late = self.target.is_some_and(|(_, since)| now > since + MAX_LAG);

@@ -95,28 +95,28 @@ impl Need {
 }
 
 impl FollowerView {
-    pub fn hibernates(&self) -> bool {
+    pub(crate) fn hibernates(&self) -> bool {
         self.response.is_some_and(|response| response.hibernates)
     }
 
     /// Whether it hibernates, and knows that the log is committed up to this end.
-    pub fn hibernates_at(&self, end: Option<LogId>) -> bool {
+    pub(crate) fn hibernates_at(&self, end: Option<LogId>) -> bool {
         self.hibernates() && end.is_some() && self.response.and_then(|response| response.committed) == end
     }
 }
 
 impl LeaderMessages {
-    pub fn hibernates(&self, term: u64) -> bool {
+    pub(crate) fn hibernates(&self, term: u64) -> bool {
         self.hibernation_term == Some(term)
     }
 
     /// Whether the last leader had requests.
-    pub fn was_awake(&self) -> bool {
+    pub(crate) fn was_awake(&self) -> bool {
         self.heard_at.is_some() && self.hibernation_term.is_none()
     }
 
     /// Whether a chosen successor still has time to win. The deadlines of other followers may have passed long ago.
-    pub fn awaits_transfer(&self, timing: &Timing, now: Instant) -> bool {
+    pub(crate) fn awaits_transfer(&self, timing: &Timing, now: Instant) -> bool {
         self.transfer.is_some_and(|(_, at)| now < at + timing.election_timeout_min)
     }
 }

@@ -18,7 +18,7 @@ const DELAY_DECAY_DIVISOR: u32 = 8;
 const SIMULATED_CHECKS_PER_OVERLOAD: u64 = 40;
 
 /// The dependencies of the loop.
-pub struct Ticker {
+pub(crate) struct Ticker {
     pub timing: Timing,
     pub processors: f64,
     pub liveness: Arc<Liveness>,
@@ -28,7 +28,7 @@ pub struct Ticker {
 impl Ticker {
     /// Checks the replicas once per heartbeat interval. `matching` returns those that pass a test, or None to end the
     /// loop.
-    pub async fn run(self, matching: impl Fn(&dyn Fn(&Group) -> bool) -> Option<Vec<Arc<Group>>>) {
+    pub(crate) async fn run(self, matching: impl Fn(&dyn Fn(&Group) -> bool) -> Option<Vec<Arc<Group>>>) {
         let interval = self.timing.heartbeat_interval;
         let mut budget = Budget::new(self.processors);
         let mut known_processes = Vec::new();

@@ -14,7 +14,7 @@ const INSERT_WORK_BYTES: usize = 256;
 
 /// A tree of a collection. It is ordered either by its keys, or only by rank: then all keys are empty.
 #[expect(clippy::struct_field_names, reason = "a node is a storage node")]
-pub struct Tree<'t, 'c> {
+pub(crate) struct Tree<'t, 'c> {
     pub(super) root: &'t mut TreeNode,
     pub(super) tree_nodes: &'t mut TreeNodes,
     pub(super) context: &'t mut Context<'c>,
@@ -33,26 +33,22 @@ type Visitor<'v, 'c> = dyn FnMut(&mut Context<'c>, &Entry) -> Result<ControlFlow
 
 impl<'c> Tree<'_, 'c> {
     /// The number of entries.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.root.len()
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// The value of a key.
-    pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+    pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
         Ok(self.search(key)?.1)
     }
 
     /// The number of entries with a smaller key.
-    pub fn rank(&mut self, key: &[u8]) -> Result<u64> {
+    pub(crate) fn rank(&mut self, key: &[u8]) -> Result<u64> {
         Ok(self.search(key)?.0)
     }
 
     /// The rank and the value of a key.
-    pub fn search(&mut self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
+    pub(crate) fn search(&mut self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
         let mut node = &*self.root;
         let mut rank = 0;
         while !node.is_leaf() {
@@ -68,7 +64,7 @@ impl<'c> Tree<'_, 'c> {
     }
 
     /// The entry with a rank.
-    pub fn at(&mut self, mut rank: u64) -> Result<Option<Entry>> {
+    pub(crate) fn at(&mut self, mut rank: u64) -> Result<Option<Entry>> {
         let mut node = &*self.root;
         while !node.is_leaf() {
             let child = node.child(child_with_rank(node, &mut rank));
@@ -78,7 +74,7 @@ impl<'c> Tree<'_, 'c> {
     }
 
     /// The entries with these ranks. They count towards the memory of the command.
-    pub fn range(&mut self, ranks: Range<u64>, reverse: bool) -> Result<Vec<Entry>> {
+    pub(crate) fn range(&mut self, ranks: Range<u64>, reverse: bool) -> Result<Vec<Entry>> {
         let mut entries = Vec::new();
         self.scan(ranks, reverse, |context, entry| {
             context.hold(entry.0.len() + entry.1.len())?;
@@ -89,7 +85,7 @@ impl<'c> Tree<'_, 'c> {
     }
 
     /// Visits the entries with these ranks, until the visitor breaks. Their tree nodes do not stay in memory.
-    pub fn scan(
+    pub(crate) fn scan(
         &mut self,
         ranks: Range<u64>,
         reverse: bool,
@@ -99,17 +95,17 @@ impl<'c> Tree<'_, 'c> {
     }
 
     /// Sets the value of a key. Returns the previous one.
-    pub fn insert(&mut self, key: Bytes, value: Bytes) -> Result<Option<Bytes>> {
+    pub(crate) fn insert(&mut self, key: Bytes, value: Bytes) -> Result<Option<Bytes>> {
         self.write(Position::Key, (key, value))
     }
 
     /// Inserts a value before a rank, in a tree without keys. The length as the rank appends it.
-    pub fn insert_at(&mut self, rank: u64, value: Bytes) -> Result<()> {
+    pub(crate) fn insert_at(&mut self, rank: u64, value: Bytes) -> Result<()> {
         self.write(Position::Rank(rank), (Bytes::new(), value)).map(drop)
     }
 
     /// Removes a key. Returns its value.
-    pub fn remove(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
         let (rank, value) = self.search(key)?;
         if value.is_some() {
             self.remove_range(rank..rank + 1)?;
@@ -118,7 +114,7 @@ impl<'c> Tree<'_, 'c> {
     }
 
     /// Removes the entries with these ranks. Only the leaves at both ends are read.
-    pub fn remove_range(&mut self, ranks: Range<u64>) -> Result<()> {
+    pub(crate) fn remove_range(&mut self, ranks: Range<u64>) -> Result<()> {
         remove(self.root, ranks, self.tree_nodes, self.context.store)?;
         while !self.root.is_leaf() && self.root.width() == 1 {
             let only = self.root.child(0);

@@ -11,7 +11,7 @@ use bytes::{BufMut as _, Bytes};
 use crate::{Error, Result};
 
 const INDEX_BITS: u32 = 14;
-pub const REGISTERS: usize = 1 << INDEX_BITS;
+pub(crate) const REGISTERS: usize = 1 << INDEX_BITS;
 /// The bits of a hash whose trailing zeros are counted.
 const RANK_BITS: usize = 64 - INDEX_BITS as usize;
 const HEADER_BYTES: usize = 16;
@@ -22,7 +22,7 @@ const MAX_SPARSE_BYTES: usize = 3_000;
 const MAX_SPARSE_VALUE: u8 = 32;
 const NO_CACHED_COUNT: u64 = 1 << 63;
 
-pub struct Registers {
+pub(crate) struct Registers {
     values: Vec<u8>,
     /// A dense value stays dense.
     is_dense: bool,
@@ -36,7 +36,7 @@ impl Default for Registers {
 
 impl Registers {
     /// Returns whether a register has changed.
-    pub fn add(&mut self, element: &[u8]) -> bool {
+    pub(crate) fn add(&mut self, element: &[u8]) -> bool {
         let hash = murmur_hash_64a(element);
         let rank = ((hash >> INDEX_BITS) | (1 << RANK_BITS)).trailing_zeros() as u8 + 1;
         let lower = self.values.get_mut(hash as usize % REGISTERS).filter(|value| **value < rank);
@@ -44,7 +44,7 @@ impl Registers {
     }
 
     /// Raises each register to that of an encoded value.
-    pub fn merge(&mut self, encoded: &[u8]) -> Result<()> {
+    pub(crate) fn merge(&mut self, encoded: &[u8]) -> Result<()> {
         match encoded.split_first_chunk::<HEADER_BYTES>() {
             Some(([b'H', b'Y', b'L', b'L', DENSE, ..], bits)) if bits.len() == DENSE_BYTES => {
                 self.merge_dense(bits);
@@ -57,12 +57,12 @@ impl Registers {
         }
     }
 
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         self.encode_sparse().unwrap_or_else(|| self.encode_dense()).into()
     }
 
     /// The improved raw estimator of Otmar Ertl, "New cardinality estimation algorithms for `HyperLogLog` sketches".
-    pub fn estimate(&self) -> u64 {
+    pub(crate) fn estimate(&self) -> u64 {
         let mut counts = [0_u32; 64];
         self.values.iter().for_each(|value| counts[usize::from(value % 64)] += 1);
         let counts = counts.map(f64::from);

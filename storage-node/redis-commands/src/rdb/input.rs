@@ -15,8 +15,8 @@ pub struct RdbInput<R> {
     offset: u64,
     checksum: Digest,
     /// The sizes of the skipped strings after their decompression.
-    pub skipped_text_bytes: u64,
-    pub longest_skipped_text: u64,
+    pub(crate) skipped_text_bytes: u64,
+    pub(crate) longest_skipped_text: u64,
 }
 
 /// What a string begins with.
@@ -90,12 +90,12 @@ impl<R: BufRead> RdbInput<R> {
     }
 
     /// Reads a string in a collection.
-    pub fn word(&mut self) -> io::Result<Bytes> {
+    pub(crate) fn word(&mut self) -> io::Result<Bytes> {
         self.text()?.ok_or_else(|| invalid(format!("an element has more than {MAX_TEXT_BYTES} bytes")))
     }
 
     /// Reads a score of an old sorted set.
-    pub fn text_score(&mut self) -> io::Result<Bytes> {
+    pub(crate) fn text_score(&mut self) -> io::Result<Bytes> {
         let [length] = self.array()?;
         Ok(match length {
             253 => "nan".into(),

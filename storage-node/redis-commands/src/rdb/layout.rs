@@ -38,7 +38,7 @@ const GROUPS: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS]);
 /// Consumer groups, and the entries that their consumers have rejected.
 const REJECTING_GROUPS: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS, PENDING_IDS]);
 /// Producers with their names, and the entries that they have written.
-pub const PRODUCERS: Part = Repeated(&[Text, Repeated(&[Text, Numbers(2)])]);
+pub(crate) const PRODUCERS: Part = Repeated(&[Text, Repeated(&[Text, Numbers(2)])]);
 
 /// The layout of a record that has no effect on an import.
 pub fn record_layout(code: u8) -> Option<&'static [Part]> {

@@ -25,7 +25,7 @@ pub enum Packing {
 
 /// The words of a packed string that have not been read yet.
 #[derive(Debug, Clone, Default)]
-pub struct PackedWords {
+pub(crate) struct PackedWords {
     packing: Packing,
     /// The size of each integer in an intset.
     integer_bytes: usize,
@@ -34,7 +34,7 @@ pub struct PackedWords {
 
 impl PackedWords {
     /// Checks the header of a packed string.
-    pub fn open(packing: Packing, mut packed: Bytes) -> io::Result<Self> {
+    pub(crate) fn open(packing: Packing, mut packed: Bytes) -> io::Result<Self> {
         let length = packed.len();
         let first = packed.try_get_u32_le().map_err(|_| damaged())? as usize;
         let is_valid = match packing {
@@ -52,12 +52,12 @@ impl PackedWords {
         if is_valid { Ok(Self { packing, integer_bytes: first, rest: packed }) } else { Err(damaged()) }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
     /// Reads a word, which must exist. An integer becomes its text.
-    pub fn word(&mut self) -> io::Result<Bytes> {
+    pub(crate) fn word(&mut self) -> io::Result<Bytes> {
         let word = match self.packing {
             Packing::Listpack => listpack_word(&mut self.rest),
             Packing::Ziplist => ziplist_word(&mut self.rest),
@@ -67,7 +67,7 @@ impl PackedWords {
     }
 
     /// Reads a word that must be an integer.
-    pub fn integer(&mut self) -> io::Result<i64> {
+    pub(crate) fn integer(&mut self) -> io::Result<i64> {
         let word = self.word()?;
         std::str::from_utf8(&word).ok().and_then(|text| text.parse().ok()).ok_or_else(damaged)
     }

@@ -27,7 +27,7 @@ const MAX_PENDING_ENTRIES: u64 = 1 << 22;
 
 /// The state of the stream that is being read.
 #[derive(Debug)]
-pub struct StreamReader {
+pub(crate) struct StreamReader {
     version: u8,
     remaining_nodes: u64,
     node: TreeNode,
@@ -56,14 +56,14 @@ struct Group {
 }
 
 impl StreamReader {
-    pub fn begin(input: &mut RdbInput<impl BufRead>, version: u8) -> io::Result<Self> {
+    pub(crate) fn begin(input: &mut RdbInput<impl BufRead>, version: u8) -> io::Result<Self> {
         let node = TreeNode::default();
         let group = Group::default();
         Ok(Self { version, remaining_nodes: input.length()?, node, remaining_groups: None, group })
     }
 
     /// Reads the next element. It must not be called after it has returned `None`.
-    pub fn next_element(&mut self, input: &mut RdbInput<impl BufRead>) -> io::Result<Option<Element>> {
+    pub(crate) fn next_element(&mut self, input: &mut RdbInput<impl BufRead>) -> io::Result<Option<Element>> {
         loop {
             if let Some(entry) = self.node.next_entry()? {
                 return Ok(Some(entry));

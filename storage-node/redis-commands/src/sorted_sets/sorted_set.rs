@@ -31,17 +31,17 @@ pub(super) struct SortedSet {
 }
 
 impl SortedSet {
-    pub fn open(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
+    pub(crate) fn open(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
         Ok(Self { collection: Collection::open(context, key, Kind::SortedSet)?, is_changed: false })
     }
 
     /// A sorted set that is saved even if no element changes.
-    pub fn changed(collection: Collection) -> Self {
+    pub(crate) fn changed(collection: Collection) -> Self {
         Self { collection, is_changed: true }
     }
 
     /// Replaces any value of a key with these elements. Returns their number.
-    pub fn store(context: &mut Context<'_>, key: &Bytes, elements: &[Element]) -> Result<usize> {
+    pub(crate) fn store(context: &mut Context<'_>, key: &Bytes, elements: &[Element]) -> Result<usize> {
         let is_changed = context.store.get(key)?.is_some();
         let mut set = Self { collection: Collection::new(context, key, Kind::SortedSet), is_changed };
         for (member, score) in elements {
@@ -51,28 +51,33 @@ impl SortedSet {
         Ok(elements.len())
     }
 
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.collection.len()
     }
 
-    pub fn score(&mut self, context: &mut Context<'_>, member: &[u8]) -> Result<Option<f64>> {
+    pub(crate) fn score(&mut self, context: &mut Context<'_>, member: &[u8]) -> Result<Option<f64>> {
         Ok(self.collection.tree(context, BY_MEMBER).get(&key_of(member))?.as_deref().map(decode_score))
     }
 
     /// The number of elements before this one, which need not exist.
-    pub fn rank(&mut self, context: &mut Context<'_>, score: f64, member: &[u8]) -> Result<u64> {
+    pub(crate) fn rank(&mut self, context: &mut Context<'_>, score: f64, member: &[u8]) -> Result<u64> {
         self.collection.tree(context, BY_SCORE).rank(&[&encode_score(score), member].concat())
     }
 
     /// The elements with these ranks, beginning at one end.
-    pub fn range(&mut self, context: &mut Context<'_>, ranks: Range<u64>, from: End) -> Result<Vec<Element>> {
+    pub(crate) fn range(
+        &mut self,
+        context: &mut Context<'_>,
+        ranks: Range<u64>,
+        from: End,
+    ) -> Result<Vec<Element>> {
         let entries = self.collection.tree(context, BY_SCORE).range(ranks, from == End::Max)?;
         let element = |key: Bytes| (key.slice(SCORE_BYTES.min(key.len())..), decode_score(&key));
         Ok(entries.into_iter().map(|(key, _)| element(key)).collect())
     }
 
     /// Adds a member, or changes its score.
-    pub fn insert(&mut self, context: &mut Context<'_>, member: &[u8], score: f64) -> Result<()> {
+    pub(crate) fn insert(&mut self, context: &mut Context<'_>, member: &[u8], score: f64) -> Result<()> {
         self.is_changed = true;
         let key = Bytes::from([&encode_score(score), member].concat());
         let before =
@@ -84,7 +89,7 @@ impl SortedSet {
         by_score.insert(key, Bytes::new()).map(drop)
     }
 
-    pub fn remove(&mut self, context: &mut Context<'_>, member: &[u8]) -> Result<()> {
+    pub(crate) fn remove(&mut self, context: &mut Context<'_>, member: &[u8]) -> Result<()> {
         if let Some(score) = self.collection.tree(context, BY_MEMBER).remove(&key_of(member))? {
             self.is_changed = true;
             self.collection.tree(context, BY_SCORE).remove(&[&score, member].concat())?;
@@ -93,7 +98,12 @@ impl SortedSet {
     }
 
     /// Removes the elements with these ranks. Returns them, beginning at one end.
-    pub fn drain(&mut self, context: &mut Context<'_>, ranks: Range<u64>, from: End) -> Result<Vec<Element>> {
+    pub(crate) fn drain(
+        &mut self,
+        context: &mut Context<'_>,
+        ranks: Range<u64>,
+        from: End,
+    ) -> Result<Vec<Element>> {
         let elements = self.range(context, ranks.clone(), from)?;
         for (member, _) in &elements {
             self.is_changed = true;
@@ -104,12 +114,12 @@ impl SortedSet {
     }
 
     /// Saves the sorted set if it has changed.
-    pub fn save(self, context: &mut Context<'_>) -> Result<()> {
+    pub(crate) fn save(self, context: &mut Context<'_>) -> Result<()> {
         self.save_as(context.name, context)
     }
 
     /// The same with another keyspace event than the name of the command.
-    pub fn save_as(self, event: &str, context: &mut Context<'_>) -> Result<()> {
+    pub(crate) fn save_as(self, event: &str, context: &mut Context<'_>) -> Result<()> {
         if self.is_changed { self.collection.save_as(event, context) } else { Ok(()) }
     }
 }

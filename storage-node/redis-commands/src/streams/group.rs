@@ -46,11 +46,11 @@ pub(super) struct PendingEntry {
 }
 
 impl Group {
-    pub fn new(name: &Bytes, last_delivered_id: Id, entries_read: Option<u64>) -> Self {
+    pub(crate) fn new(name: &Bytes, last_delivered_id: Id, entries_read: Option<u64>) -> Self {
         Self { name: name.clone(), last_delivered_id, entries_read, prefix: extend_prefix(&[], name) }
     }
 
-    pub fn decode(name: &Bytes, mut value: Bytes) -> Option<Self> {
+    pub(crate) fn decode(name: &Bytes, mut value: Bytes) -> Option<Self> {
         Some(Self::new(name, Id(value.try_get_u128().ok()?), value.try_get_u64().ok()))
     }
 
@@ -73,11 +73,11 @@ impl Group {
 
 impl PendingEntry {
     /// The time since the delivery.
-    pub fn idle_ms(&self, context: &Context<'_>) -> u64 {
+    pub(crate) fn idle_ms(&self, context: &Context<'_>) -> u64 {
         context.store.now_ms().saturating_sub(self.delivered_at_ms)
     }
 
-    pub fn decode(id: Id, mut value: Bytes) -> Option<Self> {
+    pub(crate) fn decode(id: Id, mut value: Bytes) -> Option<Self> {
         let delivered_at_ms = value.try_get_u64().ok()?;
         let delivery_count = value.try_get_u64().ok()?;
         Some(Self { id, consumer: value, delivered_at_ms, delivery_count })
@@ -86,28 +86,28 @@ impl PendingEntry {
 
 /// Groups.
 impl Stream {
-    pub fn group(&mut self, context: &mut Context<'_>, name: &Bytes) -> Result<Option<Group>> {
+    pub(crate) fn group(&mut self, context: &mut Context<'_>, name: &Bytes) -> Result<Option<Group>> {
         let value = self.tree(context, GROUPS).get(name)?;
         value.map(|value| self.intact(context, Group::decode(name, value))).transpose()
     }
 
-    pub fn group_count(&mut self, context: &mut Context<'_>) -> u64 {
+    pub(crate) fn group_count(&mut self, context: &mut Context<'_>) -> u64 {
         self.tree(context, GROUPS).len()
     }
 
-    pub fn groups(&mut self, context: &mut Context<'_>) -> Result<Vec<Group>> {
+    pub(crate) fn groups(&mut self, context: &mut Context<'_>) -> Result<Vec<Group>> {
         let entries = self.tree(context, GROUPS).range(0..u64::MAX, false)?;
         self.intact(context, entries.into_iter().map(|(name, value)| Group::decode(&name, value)).collect())
     }
 
-    pub fn set_group(&mut self, context: &mut Context<'_>, group: &Group) -> Result<()> {
+    pub(crate) fn set_group(&mut self, context: &mut Context<'_>, group: &Group) -> Result<()> {
         let mut value = group.last_delivered_id.0.to_be_bytes().to_vec();
         value.extend(group.entries_read.into_iter().flat_map(u64::to_be_bytes));
         self.put(context, GROUPS, group.name.clone(), value.into())
     }
 
     /// Removes a group with its consumers and pending entries.
-    pub fn remove_group(&mut self, context: &mut Context<'_>, group: &Group) -> Result<()> {
+    pub(crate) fn remove_group(&mut self, context: &mut Context<'_>, group: &Group) -> Result<()> {
         for tree in [CONSUMERS, PENDING, PENDING_BY_CONSUMER] {
             let ranks = self.ranks_with_prefix(context, tree, &group.prefix)?;
             self.tree_to_change(context, tree).remove_range(ranks)?;
@@ -116,7 +116,7 @@ impl Stream {
     }
 
     /// Moves a group forward to the entry that follows its last delivered one.
-    pub fn advance(&mut self, context: &mut Context<'_>, group: &mut Group, id: Id) -> Result<()> {
+    pub(crate) fn advance(&mut self, context: &mut Context<'_>, group: &mut Group, id: Id) -> Result<()> {
         group.entries_read = match group.entries_read {
             Some(read) if !self.has_deletions_from(context, id)? => Some(read.saturating_add(1)),
             _ => self.entries_added_until(context, id)?,
@@ -126,7 +126,7 @@ impl Stream {
     }
 
     /// The number of entries that a group has not yet read. As in Redis, deletions can make it unknown.
-    pub fn lag(&mut self, context: &mut Context<'_>, group: &Group) -> Result<Option<i64>> {
+    pub(crate) fn lag(&mut self, context: &mut Context<'_>, group: &Group) -> Result<Option<i64>> {
         let read = match group.entries_read {
             Some(read)
                 if self.entries_added > 0
@@ -158,16 +158,25 @@ impl Stream {
 
 /// Consumers.
 impl Stream {
-    pub fn has_consumer(&mut self, context: &mut Context<'_>, group: &Group, name: &[u8]) -> Result<bool> {
+    pub(crate) fn has_consumer(
+        &mut self,
+        context: &mut Context<'_>,
+        group: &Group,
+        name: &[u8],
+    ) -> Result<bool> {
         Ok(self.tree(context, CONSUMERS).get(&group.consumer_key(name))?.is_some())
     }
 
-    pub fn consumer_count(&mut self, context: &mut Context<'_>, group: &Group) -> Result<u64> {
+    pub(crate) fn consumer_count(&mut self, context: &mut Context<'_>, group: &Group) -> Result<u64> {
         self.ranks_with_prefix(context, CONSUMERS, &group.prefix).map(|ranks| ranks.end - ranks.start)
     }
 
     /// The name of each consumer, and the time at which it was last seen.
-    pub fn consumers(&mut self, context: &mut Context<'_>, group: &Group) -> Result<Vec<(Bytes, u64)>> {
+    pub(crate) fn consumers(
+        &mut self,
+        context: &mut Context<'_>,
+        group: &Group,
+    ) -> Result<Vec<(Bytes, u64)>> {
         let ranks = self.ranks_with_prefix(context, CONSUMERS, &group.prefix)?;
         let consumers =
             self.tree(context, CONSUMERS).range(ranks, false)?.into_iter().map(|(key, mut value)| {
@@ -177,7 +186,12 @@ impl Stream {
     }
 
     /// Records that a consumer is seen now. This creates it if it is new.
-    pub fn touch_consumer(&mut self, context: &mut Context<'_>, group: &Group, name: &[u8]) -> Result<()> {
+    pub(crate) fn touch_consumer(
+        &mut self,
+        context: &mut Context<'_>,
+        group: &Group,
+        name: &[u8],
+    ) -> Result<()> {
         if !self.has_consumer(context, group, name)? {
             context.store.notify(&self.key, "xgroup-createconsumer");
         }
@@ -185,7 +199,7 @@ impl Stream {
         self.set_consumer(context, group, name, now_ms)
     }
 
-    pub fn set_consumer(
+    pub(crate) fn set_consumer(
         &mut self,
         context: &mut Context<'_>,
         group: &Group,
@@ -201,7 +215,12 @@ impl Stream {
     }
 
     /// Removes a consumer with its pending entries. Returns their number.
-    pub fn remove_consumer(&mut self, context: &mut Context<'_>, group: &Group, name: &Bytes) -> Result<u64> {
+    pub(crate) fn remove_consumer(
+        &mut self,
+        context: &mut Context<'_>,
+        group: &Group,
+        name: &Bytes,
+    ) -> Result<u64> {
         let ranks = self.pending_ranks(context, group, Some(name), Id::MIN..=Id::MAX)?;
         for (key, _) in self.tree(context, PENDING_BY_CONSUMER).range(ranks.clone(), false)? {
             self.tree_to_change(context, PENDING).remove(&Id::of_key(&key).key(&group.prefix))?;
@@ -214,7 +233,7 @@ impl Stream {
 
 /// Pending entries. Methods with an optional consumer cover the whole group without one.
 impl Stream {
-    pub fn pending(
+    pub(crate) fn pending(
         &mut self,
         context: &mut Context<'_>,
         group: &Group,
@@ -226,7 +245,7 @@ impl Stream {
         value.map(|value| self.intact(context, PendingEntry::decode(id, value))).transpose()
     }
 
-    pub fn pending_count(
+    pub(crate) fn pending_count(
         &mut self,
         context: &mut Context<'_>,
         group: &Group,
@@ -236,7 +255,7 @@ impl Stream {
     }
 
     /// The ranks of the pending entries with these ids, for [`Self::pending_at`].
-    pub fn pending_ranks(
+    pub(crate) fn pending_ranks(
         &mut self,
         context: &mut Context<'_>,
         group: &Group,
@@ -248,7 +267,7 @@ impl Stream {
     }
 
     /// The pending entry with a rank. It counts towards the memory of the command, because its leaf stays loaded.
-    pub fn pending_at(
+    pub(crate) fn pending_at(
         &mut self,
         context: &mut Context<'_>,
         group: &Group,
@@ -266,7 +285,7 @@ impl Stream {
     }
 
     /// The first `count` pending entries from an id on.
-    pub fn pending_from(
+    pub(crate) fn pending_from(
         &mut self,
         context: &mut Context<'_>,
         group: &Group,
@@ -279,7 +298,7 @@ impl Stream {
     }
 
     /// Adds or replaces a pending entry.
-    pub fn set_pending(
+    pub(crate) fn set_pending(
         &mut self,
         context: &mut Context<'_>,
         group: &Group,
@@ -297,7 +316,12 @@ impl Stream {
     }
 
     /// Removes a pending entry. Returns whether it existed.
-    pub fn remove_pending(&mut self, context: &mut Context<'_>, group: &Group, id: Id) -> Result<bool> {
+    pub(crate) fn remove_pending(
+        &mut self,
+        context: &mut Context<'_>,
+        group: &Group,
+        id: Id,
+    ) -> Result<bool> {
         let Some(entry) = self.pending(context, group, id)? else { return Ok(false) };
         self.tree_to_change(context, PENDING).remove(&id.key(&group.prefix))?;
         self.tree_to_change(context, PENDING_BY_CONSUMER).remove(&group.index_key(&entry))?;

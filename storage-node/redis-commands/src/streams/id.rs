@@ -23,24 +23,24 @@ pub(super) enum RequestedId {
 }
 
 impl Id {
-    pub const MIN: Self = Self(0);
-    pub const MAX: Self = Self(u128::MAX);
+    pub(crate) const MIN: Self = Self(0);
+    pub(crate) const MAX: Self = Self(u128::MAX);
 
     fn new(ms: u64, sequence: u64) -> Self {
         Self(u128::from(ms) << 64 | u128::from(sequence))
     }
 
     /// Parses `ms-sequence` or `ms`.
-    pub fn parse(word: &[u8]) -> Result<Self> {
+    pub(crate) fn parse(word: &[u8]) -> Result<Self> {
         Self::parse_with_default(word, 0)
     }
 
-    pub fn parse_all(words: &[Bytes]) -> Result<Vec<Self>> {
+    pub(crate) fn parse_all(words: &[Bytes]) -> Result<Vec<Self>> {
         words.iter().map(|word| Self::parse(word)).collect()
     }
 
     /// Parses an id, `-` or `+`. A missing sequence number has this default.
-    pub fn parse_bound(word: &[u8], sequence: u64) -> Result<Self> {
+    pub(crate) fn parse_bound(word: &[u8], sequence: u64) -> Result<Self> {
         match word {
             b"-" => Ok(Self::MIN),
             b"+" => Ok(Self::MAX),
@@ -49,33 +49,33 @@ impl Id {
     }
 
     /// Parses the start of a range. Returns the first id that it includes.
-    pub fn parse_start(word: &[u8]) -> Result<Self> {
+    pub(crate) fn parse_start(word: &[u8]) -> Result<Self> {
         let Some(excluded) = word.strip_prefix(b"(") else { return Self::parse_bound(word, 0) };
         Self::parse(excluded)?.next().ok_or_else(|| Error::new("invalid start ID for the interval"))
     }
 
     /// Parses the end of a range. Returns the last id that it includes.
-    pub fn parse_end(word: &[u8]) -> Result<Self> {
+    pub(crate) fn parse_end(word: &[u8]) -> Result<Self> {
         let Some(excluded) = word.strip_prefix(b"(") else { return Self::parse_bound(word, u64::MAX) };
         let previous = Self::parse_with_default(excluded, u64::MAX)?.0.checked_sub(1);
         previous.map(Self).ok_or_else(|| Error::new("invalid end ID for the interval"))
     }
 
     /// The id at the end of a key in a tree.
-    pub fn of_key(key: &[u8]) -> Self {
+    pub(crate) fn of_key(key: &[u8]) -> Self {
         Self(u128::from_be_bytes(key.last_chunk().copied().unwrap_or_default()))
     }
 
     /// The key of this id behind a prefix. Such keys sort like their ids.
-    pub fn key(self, prefix: &[u8]) -> Bytes {
+    pub(crate) fn key(self, prefix: &[u8]) -> Bytes {
         [prefix, &self.0.to_be_bytes()].concat().into()
     }
 
-    pub fn next(self) -> Option<Self> {
+    pub(crate) fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 
-    pub fn reply(self) -> Reply {
+    pub(crate) fn reply(self) -> Reply {
         Reply::bulk(self.to_string())
     }
 
@@ -99,7 +99,7 @@ impl fmt::Display for Id {
 }
 
 impl RequestedId {
-    pub fn parse(word: &[u8]) -> Result<Self> {
+    pub(crate) fn parse(word: &[u8]) -> Result<Self> {
         match word {
             b"*" => Ok(Self::Any),
             [ms @ .., b'-', b'*'] => parse_part(ms).map(Self::AtTime),
@@ -108,7 +108,7 @@ impl RequestedId {
     }
 
     /// The id for the entry that follows `last`.
-    pub fn after(self, last: Id, now_ms: u64) -> Result<Id> {
+    pub(crate) fn after(self, last: Id, now_ms: u64) -> Result<Id> {
         let exhausted = "The stream has exhausted the last possible ID, unable to add more items";
         let next = last.next().ok_or_else(|| Error::new(exhausted))?;
         match self {

@@ -33,12 +33,16 @@ pub(super) struct Stream {
 
 impl Stream {
     /// Opens a stream. It is empty if the key does not exist.
-    pub fn open(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
+    pub(crate) fn open(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
         let collection = Collection::open(context, key, Kind::Stream)?;
         Self::of_collection(context, key, collection)
     }
 
-    pub fn of_collection(context: &mut Context<'_>, key: &Bytes, collection: Collection) -> Result<Self> {
+    pub(crate) fn of_collection(
+        context: &mut Context<'_>,
+        key: &Bytes,
+        collection: Collection,
+    ) -> Result<Self> {
         let metadata = if collection.exists() {
             decode_metadata(&collection.metadata)
         } else {
@@ -48,36 +52,36 @@ impl Stream {
         Ok(Self { last_id, max_deleted_id, entries_added, key: key.clone(), collection, is_changed: false })
     }
 
-    pub fn open_existing(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
+    pub(crate) fn open_existing(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
         Some(Self::open(context, key)?).filter(Self::exists).ok_or_else(|| Error::new("no such key"))
     }
 
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.collection.exists()
     }
 
     /// The number of entries.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.collection.len()
     }
 
     /// The id of the oldest entry; 0-0 if there is none.
-    pub fn first_id(&mut self, context: &mut Context<'_>) -> Result<Id> {
+    pub(crate) fn first_id(&mut self, context: &mut Context<'_>) -> Result<Id> {
         Ok(self.tree(context, ENTRIES).at(0)?.map_or(Id::MIN, |(key, _)| Id::of_key(&key)))
     }
 
     /// The number of entries with a smaller id.
-    pub fn rank(&mut self, context: &mut Context<'_>, id: Id) -> Result<u64> {
+    pub(crate) fn rank(&mut self, context: &mut Context<'_>, id: Id) -> Result<u64> {
         self.tree(context, ENTRIES).rank(&id.key(&[]))
     }
 
     /// The encoded fields of an entry.
-    pub fn fields(&mut self, context: &mut Context<'_>, id: Id) -> Result<Option<Bytes>> {
+    pub(crate) fn fields(&mut self, context: &mut Context<'_>, id: Id) -> Result<Option<Bytes>> {
         self.tree(context, ENTRIES).get(&id.key(&[]))
     }
 
     /// The ids and encoded fields of the first or last `count` entries in a range.
-    pub fn entries(
+    pub(crate) fn entries(
         &mut self,
         context: &mut Context<'_>,
         ids: RangeInclusive<Id>,
@@ -92,42 +96,46 @@ impl Stream {
     }
 
     /// Adds an entry. Its id must be above the last one.
-    pub fn append(&mut self, context: &mut Context<'_>, id: Id, fields: &[Bytes]) -> Result<()> {
+    pub(crate) fn append(&mut self, context: &mut Context<'_>, id: Id, fields: &[Bytes]) -> Result<()> {
         let mut encoded = BytesMut::new();
         fields.iter().for_each(|field| put_block(&mut encoded, field));
         (self.last_id, self.entries_added) = (id, self.entries_added.saturating_add(1));
         self.tree_to_change(context, ENTRIES).insert(id.key(&[]), encoded.freeze()).map(drop)
     }
 
-    pub fn delete(&mut self, context: &mut Context<'_>, id: Id) -> Result<()> {
+    pub(crate) fn delete(&mut self, context: &mut Context<'_>, id: Id) -> Result<()> {
         if self.tree(context, ENTRIES).remove(&id.key(&[]))?.is_some() {
             (self.max_deleted_id, self.is_changed) = (self.max_deleted_id.max(id), true);
         }
         Ok(())
     }
 
-    pub fn remove_oldest(&mut self, context: &mut Context<'_>, count: u64) -> Result<()> {
+    pub(crate) fn remove_oldest(&mut self, context: &mut Context<'_>, count: u64) -> Result<()> {
         if count == 0 { Ok(()) } else { self.tree_to_change(context, ENTRIES).remove_range(0..count) }
     }
 
     /// A tree that is only read.
-    pub fn tree<'t, 'c>(&'t mut self, context: &'t mut Context<'c>, number: usize) -> Tree<'t, 'c> {
+    pub(crate) fn tree<'t, 'c>(&'t mut self, context: &'t mut Context<'c>, number: usize) -> Tree<'t, 'c> {
         self.collection.tree(context, number)
     }
 
     /// A tree that the caller changes.
-    pub fn tree_to_change<'t, 'c>(&'t mut self, context: &'t mut Context<'c>, number: usize) -> Tree<'t, 'c> {
+    pub(crate) fn tree_to_change<'t, 'c>(
+        &'t mut self,
+        context: &'t mut Context<'c>,
+        number: usize,
+    ) -> Tree<'t, 'c> {
         self.is_changed = true;
         self.collection.tree(context, number)
     }
 
     /// The result of decoding a record of this stream, which must succeed.
-    pub fn intact<T>(&self, context: &mut Context<'_>, decoded: Option<T>) -> Result<T> {
+    pub(crate) fn intact<T>(&self, context: &mut Context<'_>, decoded: Option<T>) -> Result<T> {
         decoded.ok_or_else(|| context.store.damaged(&self.key))
     }
 
     /// Saves the stream if it has changed, with these keyspace events.
-    pub fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
+    pub(crate) fn save_as(mut self, events: &str, context: &mut Context<'_>) -> Result<()> {
         let last_id = self.last_id.0.to_be_bytes();
         let max_deleted_id = self.max_deleted_id.0.to_be_bytes();
         let metadata = [&last_id[..], &max_deleted_id, &self.entries_added.to_be_bytes()].concat();

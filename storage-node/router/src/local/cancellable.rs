@@ -6,7 +6,7 @@ use state_machine::keys::KeyRange;
 use tokio_util::sync::CancellationToken;
 
 /// A state whose reads fail after a cancellation.
-pub struct Cancellable<'a> {
+pub(crate) struct Cancellable<'a> {
     pub state: &'a dyn StateView,
     pub cancellation: &'a CancellationToken,
 }

@@ -31,7 +31,7 @@ const SMALL_PAGE_BYTES: usize = 4 << 20;
 
 /// Reads a page. A page of the current state waits for the read barrier. The partition must own the
 /// requested buckets from before the read until after it.
-pub async fn read_page<P: Send + 'static>(
+pub(crate) async fn read_page<P: Send + 'static>(
     router: &Router,
     group: &Arc<Group>,
     permit: &Permit,

@@ -63,7 +63,7 @@ pub(super) fn begin(
 }
 
 /// The key whose deletion an operation waits for.
-pub fn awaited_key(kind: &OperationKind) -> Option<&Bytes> {
+pub(crate) fn awaited_key(kind: &OperationKind) -> Option<&Bytes> {
     match kind {
         OperationKind::Exists(exists) if exists.await_deletion && !exists.stale => Some(&exists.key),
         _ => None,
@@ -192,7 +192,7 @@ fn read(
 /// Ownership is checked for each read, because the group may wait until it has caught up. Meanwhile
 /// the partition may have been split, and another partition may have acknowledged newer values. Or the items may
 /// have moved to another layout.
-pub fn while_owned<T>(
+pub(crate) fn while_owned<T>(
     group: &Group,
     owns: impl Fn(&Descriptor) -> bool,
     read: impl FnOnce(&Descriptor) -> StateResult<ReadOutcome<T>>,

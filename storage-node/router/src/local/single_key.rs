@@ -12,7 +12,7 @@ use state_machine::keys::{self, KeyRange};
 ///
 /// Tree nodes change atomically with the version of their item. So a tree node belongs to the item that was
 /// read if that is unchanged afterwards.
-pub struct SingleKey<'a> {
+pub(crate) struct SingleKey<'a> {
     engine: &'a dyn StateEngine,
     /// The key and the result of the first read.
     item: OnceLock<(Vec<u8>, Option<Bytes>)>,
@@ -21,7 +21,7 @@ pub struct SingleKey<'a> {
 }
 
 impl<'a> SingleKey<'a> {
-    pub fn new(engine: &'a dyn StateEngine) -> Self {
+    pub(crate) fn new(engine: &'a dyn StateEngine) -> Self {
         Self {
             engine,
             item: OnceLock::new(),
@@ -31,12 +31,12 @@ impl<'a> SingleKey<'a> {
     }
 
     /// Whether the last read would have waited for the disk.
-    pub fn is_cold(&self) -> bool {
+    pub(crate) fn is_cold(&self) -> bool {
         self.is_cold.load(Ordering::Relaxed)
     }
 
     /// The size of a value that was too large to read.
-    pub fn large_value_bytes(&self) -> Option<usize> {
+    pub(crate) fn large_value_bytes(&self) -> Option<usize> {
         self.large_value_bytes.get().copied()
     }
 

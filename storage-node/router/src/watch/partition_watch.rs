@@ -70,7 +70,7 @@ pub(super) fn events_bytes(events: &[Event]) -> usize {
 
 /// An interest, and the content of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WatchedInterest {
+pub(crate) struct WatchedInterest {
     /// The selected keys.
     pub interest: Interest,
     /// Whether events contain values.
@@ -81,7 +81,7 @@ pub struct WatchedInterest {
 
 impl WatchedInterest {
     /// Validates an interest of a request.
-    pub fn parse(wire: &Wire, longest_key: usize) -> Result<Self, Failure> {
+    pub(crate) fn parse(wire: &Wire, longest_key: usize) -> Result<Self, Failure> {
         let interest = Interest::parse(wire, longest_key)?;
         Ok(Self { interest, values: !wire.without_values, before: wire.before })
     }
@@ -89,7 +89,7 @@ impl WatchedInterest {
 
 /// A partition as the watch sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WatchedPartition {
+pub(crate) struct WatchedPartition {
     /// The partition's id.
     pub id: PartitionId,
     pub table: TableId,
@@ -103,17 +103,17 @@ pub struct WatchedPartition {
 
 impl WatchedPartition {
     /// Whether a replica records what the watch needs.
-    pub fn is_recorded_by(&self, group: &Group) -> bool {
+    pub(crate) fn is_recorded_by(&self, group: &Group) -> bool {
         self.subject == Subject::Messages || group.applied().is_watchable()
     }
 
-    pub fn holder(&self) -> Holder {
+    pub(crate) fn holder(&self) -> Holder {
         self.user.holder(Purpose::Waits(self.table))
     }
 }
 
 #[derive(Debug, Default)]
-pub struct EventBatch {
+pub(crate) struct EventBatch {
     /// The events in order.
     pub events: Vec<Event>,
     /// The initial items are complete with this batch.
@@ -126,7 +126,7 @@ pub struct EventBatch {
 
 /// When to read the next batch of a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum NextRead {
+pub(crate) enum NextRead {
     /// When the signal is raised.
     #[default]
     Signalled,
@@ -137,7 +137,7 @@ pub enum NextRead {
 }
 
 /// The watch of one partition.
-pub struct PartitionWatch {
+pub(crate) struct PartitionWatch {
     partition: WatchedPartition,
     group: Arc<Group>,
     signal: Arc<Signal>,
@@ -150,7 +150,7 @@ pub struct PartitionWatch {
 
 /// Why a partition watch has ended.
 #[derive(Debug)]
-pub enum WatchEnd {
+pub(crate) enum WatchEnd {
     /// This replica cannot be used any more. Another one may be.
     ReplicaLost,
     /// No replica can provide the events.
@@ -168,7 +168,7 @@ impl From<StateError> for WatchEnd {
 
 impl PartitionWatch {
     /// Creates a partition watch at a position. The signal is raised when there are new events.
-    pub fn new(
+    pub(crate) fn new(
         partition: WatchedPartition,
         group: Arc<Group>,
         signal: &Arc<Signal>,
@@ -190,7 +190,7 @@ impl PartitionWatch {
     }
 
     /// Creates a partition watch for a watch on another node.
-    pub fn for_remote(
+    pub(crate) fn for_remote(
         router: &Router,
         request: &WatchPartitionRequest,
         signal: &Arc<Signal>,
@@ -224,22 +224,22 @@ impl PartitionWatch {
 
     /// Sends all items first, from a snapshot at this revision or later.
     #[must_use]
-    pub fn with_items(mut self, snapshots: &Arc<ReadSnapshots>, at_least: u64) -> Self {
+    pub(crate) fn with_items(mut self, snapshots: &Arc<ReadSnapshots>, at_least: u64) -> Self {
         self.initial_items = Some(InitialItems::new(snapshots, at_least));
         self
     }
 
-    pub fn holder(&self) -> Holder {
+    pub(crate) fn holder(&self) -> Holder {
         self.partition.holder()
     }
 
     /// The group of the local replica.
-    pub fn group(&self) -> &Arc<Group> {
+    pub(crate) fn group(&self) -> &Arc<Group> {
         &self.group
     }
 
     /// Adds an interest. It applies from the current position.
-    pub fn add(&mut self, id: u64, wanted: WatchedInterest) {
+    pub(crate) fn add(&mut self, id: u64, wanted: WatchedInterest) {
         let feed = self.group.applied().feed();
         // The watches of all users share their queues, so their memory counts for the table.
         let holder = UserId::WATCHES.holder(Purpose::Waits(self.partition.table));
@@ -251,17 +251,17 @@ impl PartitionWatch {
     }
 
     /// Removes an interest.
-    pub fn remove(&mut self, id: u64) {
+    pub(crate) fn remove(&mut self, id: u64) {
         self.subscriptions.remove(&id);
         self.interests.remove(&id);
     }
 
-    pub fn positions(&self) -> &[RangePosition] {
+    pub(crate) fn positions(&self) -> &[RangePosition] {
         &self.positions
     }
 
     /// Reads the next batch. If it is empty, `next` says when to read again. Cancel safe.
-    pub async fn read_batch(&mut self) -> Result<EventBatch, WatchEnd> {
+    pub(crate) async fn read_batch(&mut self) -> Result<EventBatch, WatchEnd> {
         let mut batch = match self.initial_items {
             Some(_) => {
                 let _memory = self.reserve_read().await;

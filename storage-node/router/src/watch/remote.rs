@@ -42,7 +42,7 @@ pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A partition watch on another node.
-pub struct RemoteWatch {
+pub(crate) struct RemoteWatch {
     responses: mpsc::Receiver<WatchPartitionResponse>,
     task: AbortHandle,
     /// When the last response was taken.
@@ -51,7 +51,7 @@ pub struct RemoteWatch {
 }
 
 /// The request to the other node.
-pub struct RemoteWatchRequest {
+pub(crate) struct RemoteWatchRequest {
     pub cluster: ClusterId,
     pub partition: WatchedPartition,
     pub interests: Vec<Wire>,
@@ -62,7 +62,12 @@ pub struct RemoteWatchRequest {
 
 impl RemoteWatch {
     /// Starts a watch on a node.
-    pub fn begin(router: &Router, node: NodeId, request: RemoteWatchRequest, signal: &Arc<Signal>) -> Self {
+    pub(crate) fn begin(
+        router: &Router,
+        node: NodeId,
+        request: RemoteWatchRequest,
+        signal: &Arc<Signal>,
+    ) -> Self {
         let (send, responses) = mpsc::channel(1);
         let RemoteWatchRequest { cluster, partition: watched, interests, positions, items_from } = request;
         let request = WatchPartitionRequest {
@@ -126,17 +131,17 @@ impl RemoteWatch {
         Self { responses, task: tokio::spawn(receive).abort_handle(), responded_at: None, positions }
     }
 
-    pub fn positions(&self) -> &[RangePosition] {
+    pub(crate) fn positions(&self) -> &[RangePosition] {
         &self.positions
     }
 
     /// Whether the other node has recently reported events or its position.
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.responded_at.is_some_and(|at| at.elapsed() < 2 * PROGRESS_INTERVAL)
     }
 
     /// Takes the next events. If there are none, the signal will be raised later.
-    pub fn take(&mut self) -> Result<EventBatch, WatchEnd> {
+    pub(crate) fn take(&mut self) -> Result<EventBatch, WatchEnd> {
         match self.responses.try_recv() {
             Ok(WatchPartitionResponse { failure: Some(failure), .. }) => Err(WatchEnd::Failed(failure)),
             Ok(response) => {
@@ -256,7 +261,7 @@ fn encode_position(position: &RangePosition) -> WatchPosition {
 }
 
 /// Decodes a position from another node.
-pub fn decode_position(position: &WatchPosition) -> Option<RangePosition> {
+pub(crate) fn decode_position(position: &WatchPosition) -> Option<RangePosition> {
     let bucket = |number: u32| u16::try_from(number).ok().map(Bucket);
     let buckets = BucketRange { first: bucket(position.first_bucket)?, last: bucket(position.last_bucket)? };
     (buckets.first <= buckets.last).then_some(RangePosition { buckets, after: position.after })

@@ -35,7 +35,7 @@ pub struct Call(ConnectionCalls);
 impl Calls {
     /// `elapsed` is the time since the last measurement.
     #[expect(clippy::cast_sign_loss, reason = "rates are not negative")]
-    pub fn measure_rate(&self, elapsed: Duration) {
+    pub(crate) fn measure_rate(&self, elapsed: Duration) {
         let earlier = self.ended_per_second.load(Ordering::Relaxed) as f64 * RATE_WINDOW.as_secs_f64();
         let ended = earlier + self.ended.swap(0, Ordering::Relaxed) as f64;
         self.ended_per_second

@@ -27,7 +27,7 @@ const MAX_ROUND_WAIT: Duration = Duration::from_millis(20);
 
 /// The slots of a node.
 #[derive(Debug, Default)]
-pub struct EntrySlots {
+pub(crate) struct EntrySlots {
     slots: Arc<FairShare<()>>,
     /// The number of calls so far.
     calls: AtomicU64,
@@ -37,7 +37,7 @@ pub struct EntrySlots {
 
 impl EntrySlots {
     /// Waits for a slot, behind the groups that came earlier. It is taken for at most `lifetime`.
-    pub async fn acquire(&self, threads: usize, round_trip: Duration, lifetime: Duration) -> Turn<()> {
+    pub(crate) async fn acquire(&self, threads: usize, round_trip: Duration, lifetime: Duration) -> Turn<()> {
         let began = clock::now();
         let for_network = (round_trip.as_micros() / ROUND_TRIP_PER_SLOT.as_micros()) as usize;
         let capacity = threads * SLOTS_PER_THREAD + for_network;

@@ -48,7 +48,7 @@ const RULES: [(Signal, State, Duration); 5] = [
 
 /// When each signal was last reported.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Signals([Option<Instant>; Signal::SlowReads as usize + 1]);
+pub(crate) struct Signals([Option<Instant>; Signal::SlowReads as usize + 1]);
 
 impl State {
     pub const ALL: [Self; 5] =
@@ -67,12 +67,12 @@ impl State {
 }
 
 impl Signals {
-    pub fn record(&mut self, signal: Signal, now: Instant) {
+    pub(crate) fn record(&mut self, signal: Signal, now: Instant) {
         self.0[signal as usize] = Some(now);
     }
 
     /// Whether they cause a state at this time.
-    pub fn cause(&self, state: State, now: Instant) -> bool {
+    pub(crate) fn cause(&self, state: State, now: Instant) -> bool {
         let mut rules = RULES.iter().filter(|(_, caused, _)| *caused == state);
         rules.any(|(signal, _, time)| self.0[*signal as usize].is_some_and(|at| now < at + *time))
     }

@@ -53,7 +53,8 @@ impl Address {
     }
 
     /// The port; 0 if the node listens on any free port and the listener is not bound yet.
-    pub fn port(&self) -> u16 {
+    #[cfg(test)]
+    pub(crate) fn port(&self) -> u16 {
         self.port
     }
 }

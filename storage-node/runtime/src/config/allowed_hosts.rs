@@ -25,7 +25,7 @@ impl AllowedHosts {
     }
 
     /// The host names as they were parsed.
-    pub fn names(&self) -> &[String] {
+    pub(crate) fn names(&self) -> &[String] {
         &self.0
     }
 

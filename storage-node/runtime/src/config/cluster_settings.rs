@@ -93,7 +93,7 @@ impl Machine for AnyMachine {
 impl CachedSettings {
     /// Reads the copy in a data folder. An unreadable copy counts as empty, because the node
     /// receives the settings again.
-    pub fn read(data: &Path) -> Self {
+    pub(crate) fn read(data: &Path) -> Self {
         let text = std::fs::read_to_string(data.join(FILE_NAME)).unwrap_or_default();
         serde_yaml::from_str::<Option<Self>>(&text).ok().flatten().unwrap_or_default()
     }
@@ -109,7 +109,7 @@ pub fn is_cluster_setting(name: &str) -> bool {
     scope_of(name).is_some_and(|scope| scope != Scope::Node)
 }
 
-pub fn parse(texts: &SettingValues) -> Result<Settings, ClusterSettingError> {
+pub(crate) fn parse(texts: &SettingValues) -> Result<Settings, ClusterSettingError> {
     let mut settings = Settings::default();
     for (name, text) in texts {
         let setting = Declaration::find(name)?;
@@ -149,7 +149,7 @@ pub fn overridden(own: &Settings) -> BTreeSet<String> {
 }
 
 /// The node's own settings, completed by those of the cluster.
-pub fn merge(own: Settings, cluster: Settings) -> Settings {
+pub(crate) fn merge(own: Settings, cluster: Settings) -> Settings {
     Settings { security: cluster.security.or(own.security), ..own }.or(cluster)
 }
 

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 
 /// The folder with the files of all control groups.
-pub const ROOT: &str = "/sys/fs/cgroup";
+pub(crate) const ROOT: &str = "/sys/fs/cgroup";
 
 /// The contents of a file in the groups of `own` and in all groups around them. `own` has the format of
 /// `/proc/self/cgroup`. The names are those of version 2 and of version 1. The contents of several files of a
 /// group are joined with a blank.
-pub fn read_limits(root: &Path, own: &str, controller: &str, names: [&[&str]; 2]) -> Vec<String> {
+pub(crate) fn read_limits(root: &Path, own: &str, controller: &str, names: [&[&str]; 2]) -> Vec<String> {
     own.lines().filter_map(|line| read_limits_of(root, line, controller, names)).flatten().collect()
 }
 

@@ -14,11 +14,11 @@ pub enum CorsOrigins {
 #[error(
     "{0:?} is not an origin: write SCHEME://HOST or SCHEME://HOST:PORT, such as https://shop.example, or *"
 )]
-pub struct BadOrigin(String);
+pub(crate) struct BadOrigin(String);
 
 impl CorsOrigins {
     /// Parses a list of origins.
-    pub fn parse(names: &[String]) -> Result<Self, BadOrigin> {
+    pub(crate) fn parse(names: &[String]) -> Result<Self, BadOrigin> {
         let named: Vec<&str> = names.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).collect();
         if named.contains(&"*") {
             return Ok(Self::Any);
@@ -37,7 +37,7 @@ impl CorsOrigins {
     }
 
     /// The origins as they were parsed.
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         match self {
             Self::Any => vec!["*".to_owned()],
             Self::These(origins) => origins.clone(),

@@ -11,14 +11,14 @@ use super::{ConfigError, DECLARATIONS, Declaration, Settings};
 const NOT_SETTINGS: &str =
     "it is not a list of settings: write one `name: value` per line, such as `name: node-1`";
 
-pub fn read(path: &Path) -> Result<Settings, ConfigError> {
+pub(crate) fn read(path: &Path) -> Result<Settings, ConfigError> {
     let text =
         std::fs::read_to_string(path).map_err(|error| format!("cannot read the configuration file: {error}"));
     text.and_then(|text| parse(&text)).map_err(|reason| ConfigError::File { path: path.to_owned(), reason })
 }
 
 /// An unknown name is an error, because otherwise a misspelled setting would be ignored silently.
-pub fn parse(text: &str) -> Result<Settings, String> {
+pub(crate) fn parse(text: &str) -> Result<Settings, String> {
     let entries = match serde_yaml::from_str(text).map_err(|error| error.to_string())? {
         Value::Null => return Ok(Settings::default()),
         Value::Mapping(entries) => entries,
@@ -59,7 +59,7 @@ impl<'de> Visitor<'de> for NumbersAsText {
 }
 
 /// The text of a file with these settings.
-pub fn print(settings: &Settings) -> String {
+pub(crate) fn print(settings: &Settings) -> String {
     let entries = DECLARATIONS.iter().filter_map(|setting| {
         let text = (setting.get)(settings)?;
         let number = text.parse::<u64>().ok().filter(|number| number.to_string() == text);

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use backup_store::{Retention, Schedule, StoreUrl};
+pub(crate) use backup_store::{Retention, Schedule, StoreUrl};
 use clap::{Arg, ArgAction, ValueEnum};
-pub use redis_commands::events::EventFlags;
-pub use state_machine::access::SecurityMode;
+pub(crate) use redis_commands::events::EventFlags;
+pub(crate) use state_machine::access::SecurityMode;
 use units::{ByteSize, TimeSpan};
 
-pub use super::{Address, AllowedHosts, CorsOrigins, OtlpEndpoint, Ratio};
+pub(crate) use super::{Address, AllowedHosts, CorsOrigins, OtlpEndpoint, Ratio};
 
 /// Converts between the text of a setting and the value that the node uses.
 pub trait Format {

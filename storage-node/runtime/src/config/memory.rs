@@ -57,7 +57,7 @@ pub struct MemoryBudget {
 
 /// Parts whose size is set individually.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct MemoryOverrides {
+pub(crate) struct MemoryOverrides {
     pub block_cache: Option<ByteSize>,
     /// One memtable of the state.
     pub write_buffer: Option<ByteSize>,
@@ -78,9 +78,9 @@ const MEMORY_FOR_MAX_POOLS: ByteSize = ByteSize::mib(4096);
 const REQUEST_MEMORY: ByteSize = ByteSize::mib(64);
 const SMALL_REQUEST_MEMORY: ByteSize = ByteSize::mib(40);
 /// A smaller memtable would produce too many small files.
-pub const MIN_MEMTABLE: ByteSize = ByteSize::mib(1);
+pub(crate) const MIN_MEMTABLE: ByteSize = ByteSize::mib(1);
 /// The largest request must fit.
-pub const MIN_CONNECTION_MEMORY: ByteSize = ByteSize(MIN_REQUEST_MEMORY_BYTES as u64);
+pub(crate) const MIN_CONNECTION_MEMORY: ByteSize = ByteSize(MIN_REQUEST_MEMORY_BYTES as u64);
 /// The memory usage of a node without data.
 const MIN_OTHER_MEMORY: ByteSize = ByteSize::mib(48);
 
@@ -104,14 +104,14 @@ impl MemoryBudget {
     };
 
     /// The parts without a memory limit.
-    pub fn without_limit(overrides: &MemoryOverrides) -> Self {
+    pub(crate) fn without_limit(overrides: &MemoryOverrides) -> Self {
         Self::DEFAULT.with_overrides(overrides)
     }
 
     /// Divides a memory limit. Pending writes get at least the size of the largest batch.
     ///
     /// If the limit is smaller than [`min_memory`], the parts exceed it.
-    pub fn divide(memory: ByteSize, chosen: &MemoryOverrides, largest_batch: ByteSize) -> Self {
+    pub(crate) fn divide(memory: ByteSize, chosen: &MemoryOverrides, largest_batch: ByteSize) -> Self {
         let percentage = |percent, least, most| percentage(memory, percent, least).min(most).max(least);
         let least_requests = ByteSize::mib((memory.0 >> 20) / 8).clamp(SMALL_REQUEST_MEMORY, REQUEST_MEMORY);
         let mut parts = Self {
@@ -139,7 +139,7 @@ impl MemoryBudget {
     }
 
     /// The number of replicas that the node can hold.
-    pub fn max_replicas(&self) -> u32 {
+    pub(crate) fn max_replicas(&self) -> u32 {
         u32::try_from(self.replicas.0 / REPLICA_MEMORY.0).unwrap_or(u32::MAX)
     }
 
@@ -155,7 +155,7 @@ impl MemoryBudget {
     }
 
     /// The sum of all parts and of the memory without a limit of its own.
-    pub fn total_with_other(&self, memory: ByteSize) -> ByteSize {
+    pub(crate) fn total_with_other(&self, memory: ByteSize) -> ByteSize {
         ByteSize(self.total().0.saturating_add(percentage(memory, 10, MIN_OTHER_MEMORY).0))
     }
 
@@ -194,7 +194,7 @@ impl MemoryBudget {
 
 /// The smallest memory limit, in steps of 8 MiB, that holds all parts. None if it would be larger
 /// than 1 TiB, because an individually set size is too large.
-pub fn min_memory(chosen: &MemoryOverrides, largest_batch: ByteSize) -> Option<ByteSize> {
+pub(crate) fn min_memory(chosen: &MemoryOverrides, largest_batch: ByteSize) -> Option<ByteSize> {
     const STEP_MIB: u64 = 8;
     let fits = |mib| {
         let memory = ByteSize::mib(mib);

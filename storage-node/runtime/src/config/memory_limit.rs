@@ -18,14 +18,14 @@ const MAX_WITHOUT_REQUEST: u64 = 2 << 30;
 
 /// The smallest limit of this process's control group and its ancestors. In a pod, that is the
 /// limit of the container.
-pub fn of_this_process() -> Option<u64> {
+pub(crate) fn of_this_process() -> Option<u64> {
     let own = fs::read_to_string("/proc/self/cgroup").ok()?;
     smallest(Path::new(ROOT), &own)
 }
 
 /// The memory that this process should use if it has no limit: the request of its container, or
 /// else a part of the machine's memory.
-pub fn default_memory() -> Option<u64> {
+pub(crate) fn default_memory() -> Option<u64> {
     let request = std::env::var(REQUEST_VARIABLE).ok().and_then(|bytes| bytes.parse().ok());
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_memory(&text));
     without_limit(request, machine)

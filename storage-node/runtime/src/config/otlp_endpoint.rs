@@ -16,7 +16,7 @@ pub struct BadOtlpEndpoint(String);
 
 impl OtlpEndpoint {
     /// The address as it was written.
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }

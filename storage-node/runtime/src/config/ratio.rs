@@ -18,12 +18,13 @@ pub struct BadRatio(String);
 
 impl Ratio {
     /// Creates a ratio from a percentage.
-    pub const fn percent(percent: u32) -> Self {
+    #[cfg(test)]
+    pub(crate) const fn percent(percent: u32) -> Self {
         Self { millionths: percent * (MILLION / 100) }
     }
 
     /// Whether an item with this random number is not sampled.
-    pub fn misses(self, random: u64) -> bool {
+    pub(crate) fn misses(self, random: u64) -> bool {
         random % u64::from(MILLION) >= u64::from(self.millionths)
     }
 }

@@ -13,8 +13,8 @@ pub struct Declaration {
     pub scope: Scope,
     pub default: Option<&'static str>,
     pub format: fn() -> String,
-    pub set: fn(&mut Settings, &str) -> Result<(), String>,
-    pub get: fn(&Settings) -> Option<String>,
+    pub(crate) set: fn(&mut Settings, &str) -> Result<(), String>,
+    pub(crate) get: fn(&Settings) -> Option<String>,
     group: &'static str,
     help: &'static str,
     adjust: fn(Arg) -> Arg,
@@ -103,7 +103,7 @@ pub struct UnknownSetting {
 }
 
 impl Declaration {
-    pub fn find(name: &str) -> Result<&'static Self, UnknownSetting> {
+    pub(crate) fn find(name: &str) -> Result<&'static Self, UnknownSetting> {
         DECLARATIONS.iter().find(|setting| setting.name == name).ok_or_else(|| {
             let similarity = |other: &Self| strsim::jaro_winkler(&name.replace('-', "_"), other.name);
             let best = DECLARATIONS.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
@@ -134,7 +134,7 @@ impl Declaration {
 }
 
 impl Settings {
-    pub fn defaults() -> Self {
+    pub(crate) fn defaults() -> Self {
         let mut defaults = Self::default();
         for (setting, default) in DECLARATIONS.iter().filter_map(|setting| Some((setting, setting.default?)))
         {

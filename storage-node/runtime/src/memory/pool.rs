@@ -52,16 +52,10 @@ pub enum ReserveError {
 
 #[derive(Debug, Default)]
 struct State {
-    holders: BTreeMap<Holder, Usage>,
-    users: BTreeMap<UserId, Usage>,
+    holders: BTreeMap<Holder, usize>,
+    users: BTreeMap<UserId, usize>,
     /// The holders that wait, in the order of their turns.
     queues: Vec<(Holder, VecDeque<Waiter>)>,
-}
-
-#[derive(Debug, Default)]
-struct Usage {
-    bytes: usize,
-    reservations: usize,
 }
 
 #[derive(Debug)]
@@ -84,7 +78,7 @@ impl Pool {
         Self::with_counters(capacity, WaitCounters::default())
     }
 
-    pub fn with_counters(capacity: usize, counters: WaitCounters) -> Arc<Self> {
+    pub(crate) fn with_counters(capacity: usize, counters: WaitCounters) -> Arc<Self> {
         Arc::new(Self {
             capacity,
             used: AtomicUsize::new(0),
@@ -125,16 +119,11 @@ impl Pool {
     }
 
     pub fn used_by(&self, user: UserId) -> usize {
-        self.state.lock().users.get(&user).map_or(0, |usage| usage.bytes)
+        self.state.lock().users.get(&user).copied().unwrap_or(0)
     }
 
-    pub fn used_by_holder(&self, holder: Holder) -> usize {
-        self.state.lock().holders.get(&holder).map_or(0, |usage| usage.bytes)
-    }
-
-    /// The number of a holder's reservations that are not empty.
-    pub fn reservations_of(&self, holder: Holder) -> usize {
-        self.state.lock().holders.get(&holder).map_or(0, |usage| usage.reservations)
+    pub(crate) fn used_by_holder(&self, holder: Holder) -> usize {
+        self.state.lock().holders.get(&holder).copied().unwrap_or(0)
     }
 
     pub fn empty_reservation(self: &Arc<Self>, holder: Holder) -> Reservation {
@@ -222,8 +211,8 @@ impl Pool {
     /// Checks whether a reservation may grow. The only one of a holder or a user needs no share.
     fn check(&self, state: &State, holder: Holder, from: usize, to: usize) -> Result<(), ReserveError> {
         let free = self.capacity.checked_sub((self.required() - from).saturating_add(to));
-        let exceeds_share = |usage: Option<&Usage>, multiple: usize| {
-            let others = usage.map_or(0, |usage| usage.bytes - from);
+        let exceeds_share = |usage: Option<&usize>, multiple: usize| {
+            let others = usage.map_or(0, |used| used - from);
             others > 0 && others.saturating_add(to) > free.unwrap_or(0).saturating_mul(multiple)
         };
         if exceeds_share(state.holders.get(&holder), HOLDER_MULTIPLE) {
@@ -242,11 +231,10 @@ impl Pool {
     }
 }
 
-fn record_usage<K: Ord + Copy>(usages: &mut BTreeMap<K, Usage>, key: K, from: usize, to: usize) {
+fn record_usage<K: Ord + Copy>(usages: &mut BTreeMap<K, usize>, key: K, from: usize, to: usize) {
     let usage = usages.entry(key).or_default();
-    usage.bytes = usage.bytes - from + to;
-    usage.reservations = usage.reservations - usize::from(from > 0) + usize::from(to > 0);
-    if usage.bytes == 0 {
+    *usage = *usage - from + to;
+    if *usage == 0 {
         usages.remove(&key);
     }
 }
@@ -260,7 +248,7 @@ impl Reservation {
         self.holder
     }
 
-    pub fn pool(&self) -> &Pool {
+    pub(crate) fn pool(&self) -> &Pool {
         &self.pool
     }
 

@@ -18,8 +18,10 @@ use proto::v1::Problem;
 use proto::v1::status_response::Health;
 
 pub use histogram::Histogram;
-pub use lag::{Lag, LagMetrics, Lags};
-pub use operations::{InFlight, Operation, Operations, Outcome, TableMetrics, TableTotals};
+pub use lag::Lag;
+pub(crate) use lag::LagMetrics;
+pub(crate) use operations::TableTotals;
+pub use operations::{InFlight, Operation, Operations, Outcome, TableMetrics};
 pub use prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 pub use registry::Registry;
 

@@ -110,7 +110,7 @@ impl RequestSample {
 
     /// Adds the calls on each table, and its hottest key.
     #[expect(clippy::cast_sign_loss, reason = "rates are not negative")]
-    pub fn complete_reports(&self, reports: &mut [OperationsReport]) {
+    pub(crate) fn complete_reports(&self, reports: &mut [OperationsReport]) {
         let estimates = self.estimates();
         let mut tables: BTreeMap<&str, (f64, Option<HottestKey>)> = BTreeMap::new();
         let mut keys: BTreeMap<(&str, &[u8]), Sum> = BTreeMap::new();

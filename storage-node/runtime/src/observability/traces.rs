@@ -85,7 +85,7 @@ pub struct Span {
 
 impl Traces {
     /// Tracing disabled.
-    pub fn off() -> Self {
+    pub(crate) fn off() -> Self {
         Self { enabled: None }
     }
 

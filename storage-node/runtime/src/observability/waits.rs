@@ -76,7 +76,7 @@ pub struct WaitCounters {
 
 /// Counts a request as waiting until it is dropped.
 #[derive(Debug)]
-pub struct Waiter(Gauge);
+pub(crate) struct Waiter(Gauge);
 
 impl WaitCause {
     pub fn is_limit(self) -> bool {
@@ -85,7 +85,7 @@ impl WaitCause {
 }
 
 impl Waits {
-    pub fn new(registry: &Registry) -> Self {
+    pub(crate) fn new(registry: &Registry) -> Self {
         let all = Self::default();
         for cause in WaitCause::ALL {
             let counters = all[cause].clone();
@@ -132,7 +132,7 @@ impl WaitCounters {
         .await
     }
 
-    pub fn begin_wait(&self) -> Waiter {
+    pub(crate) fn begin_wait(&self) -> Waiter {
         self.waits.inc();
         self.waiting.inc();
         Waiter(self.waiting.clone())

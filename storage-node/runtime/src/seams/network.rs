@@ -73,7 +73,7 @@ pub type ConnectFuture = BoxFuture<'static, ConnectResult>;
 
 /// Whether connections to other nodes use TLS.
 #[derive(Clone, Default)]
-pub struct PeerTls {
+pub(crate) struct PeerTls {
     /// The configuration of TLS. None: connections are plain.
     pub config: Option<Arc<ClientConfig>>,
     /// Whether a connection fails if it cannot use TLS. Otherwise it is then plain.
@@ -87,7 +87,7 @@ type CurrentTls = Box<dyn Fn() -> PeerTls + Send + Sync>;
 static PEER_TLS: OnceLock<CurrentTls> = OnceLock::new();
 
 /// Sets how this process connects to other nodes. Simulated nodes never use TLS.
-pub fn set_tls(current: impl Fn() -> PeerTls + Send + Sync + 'static) {
+pub(crate) fn set_tls(current: impl Fn() -> PeerTls + Send + Sync + 'static) {
     if !simulation::is_active() {
         // Only tests start several nodes in one process. The first one decides.
         let _ = PEER_TLS.set(Box::new(current));
@@ -95,7 +95,7 @@ pub fn set_tls(current: impl Fn() -> PeerTls + Send + Sync + 'static) {
 }
 
 /// The DNS name in the certificates of all nodes. So a node can have any address.
-pub fn peer_name() -> ServerName<'static> {
+pub(crate) fn peer_name() -> ServerName<'static> {
     ServerName::try_from(internal::PEER_NAME).expect("this is a valid DNS name")
 }
 
@@ -117,7 +117,7 @@ fn current_tls() -> PeerTls {
 }
 
 /// Opens a connection with these settings. The caller limits the time.
-pub async fn open_with(address: &str, tls: PeerTls) -> ConnectResult {
+pub(crate) async fn open_with(address: &str, tls: PeerTls) -> ConnectResult {
     let Some(config) = tls.config else {
         if tls.is_required {
             return Err(io::Error::other(

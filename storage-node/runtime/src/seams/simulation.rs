@@ -135,7 +135,7 @@ pub fn has_backup_backlog() -> bool {
 }
 
 /// The speed of simulated nodes; 0: it is unknown. None: this is a real node.
-pub fn node_speed() -> Option<u64> {
+pub(crate) fn node_speed() -> Option<u64> {
     is_active().then(|| NODE_SPEED.get())
 }
 

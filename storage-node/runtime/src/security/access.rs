@@ -77,12 +77,12 @@ impl Transport {
     }
 
     /// Records that the client uses TLS.
-    pub fn set_encrypted(&self) {
+    pub(crate) fn set_encrypted(&self) {
         self.is_encrypted.store(true, Ordering::Relaxed);
     }
 
     /// Records the names in the verified certificate of the client.
-    pub fn set_certificate_names(&self, names: Vec<String>) {
+    pub(crate) fn set_certificate_names(&self, names: Vec<String>) {
         let credential = |name| Credential { kind: Some(Kind::CertificateName(name)) };
         // A connection has only one handshake.
         let _ = self.certificate_names.set(names.into_iter().map(credential).collect());

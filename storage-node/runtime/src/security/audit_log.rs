@@ -24,7 +24,7 @@ const MAX_REASON_LENGTH: usize = 512;
 
 /// A refused request or login.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// `access refused` or `login failed`.
     pub event: &'static str,
     /// The name of the user.
@@ -38,7 +38,7 @@ pub struct Refusal {
 
 impl Refusal {
     /// Logs the refusal. `count` is how often it happened since the last line.
-    pub fn log(&self, count: u64) {
+    pub(crate) fn log(&self, count: u64) {
         let Self { event, user, client, protocol, reason } = self;
         let client = client.map(|client| client.to_string());
         tracing::info!(target: "audit", user, client, protocol, reason, count, "{event}");
@@ -47,7 +47,7 @@ impl Refusal {
 
 /// The refusals of the current interval.
 #[derive(Debug, Default)]
-pub struct Refusals {
+pub(crate) struct Refusals {
     start: Option<Instant>,
     /// How often each refusal was repeated.
     repeated: HashMap<Refusal, u64>,
@@ -56,7 +56,7 @@ pub struct Refusals {
 
 impl Refusals {
     /// Counts a refusal. Returns whether it must be logged now.
-    pub fn record(&mut self, refusal: &Refusal, now: Instant) -> bool {
+    pub(crate) fn record(&mut self, refusal: &Refusal, now: Instant) -> bool {
         self.start.get_or_insert(now);
         if let Some(count) = self.repeated.get_mut(refusal) {
             *count += 1;
@@ -71,7 +71,7 @@ impl Refusals {
     }
 
     /// The repeated refusals and the number of all others, once the interval is over.
-    pub fn take_repeated(&mut self, now: Instant) -> (Vec<(Refusal, u64)>, u64) {
+    pub(crate) fn take_repeated(&mut self, now: Instant) -> (Vec<(Refusal, u64)>, u64) {
         if self.start.is_none_or(|start| now.saturating_duration_since(start) < INTERVAL) {
             return (Vec::new(), 0);
         }
@@ -126,7 +126,12 @@ impl Drop for ChangeRecord<'_> {
 }
 
 /// The refusal of a request. The address is that of the connection, if the caller has none.
-pub fn refusal(protocol: Protocol, client: Option<IpAddr>, caller: &Caller, failure: &Failure) -> Refusal {
+pub(crate) fn refusal(
+    protocol: Protocol,
+    client: Option<IpAddr>,
+    caller: &Caller,
+    failure: &Failure,
+) -> Refusal {
     let (user, address) = identity(caller);
     Refusal {
         event: "access refused",
@@ -139,7 +144,7 @@ pub fn refusal(protocol: Protocol, client: Option<IpAddr>, caller: &Caller, fail
 }
 
 /// The refusal of a connection to the peer port that does not use TLS.
-pub fn refusal_of_plain_peer(client: IpAddr) -> Refusal {
+pub(crate) fn refusal_of_plain_peer(client: IpAddr) -> Refusal {
     Refusal {
         event: "access refused",
         user: identity(&Caller::Anonymous).0.to_owned(),

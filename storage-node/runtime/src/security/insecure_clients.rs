@@ -16,7 +16,7 @@ const MAX_CLIENTS: usize = 10;
 
 /// The insecure clients of the last hour.
 #[derive(Debug, Default)]
-pub struct InsecureClients {
+pub(crate) struct InsecureClients {
     /// The number of connections in each interval, with its start.
     counts: VecDeque<(Instant, u64)>,
     /// The last clients, with the time of their last connection.
@@ -25,7 +25,7 @@ pub struct InsecureClients {
 
 impl InsecureClients {
     /// Records a connection.
-    pub fn record(&mut self, protocol: Protocol, client: IpAddr, now: Instant) {
+    pub(crate) fn record(&mut self, protocol: Protocol, client: IpAddr, now: Instant) {
         self.remove_old(now);
         match self.counts.back_mut() {
             Some((start, count)) if now.duration_since(*start) < INTERVAL => *count += 1,
@@ -40,7 +40,7 @@ impl InsecureClients {
     }
 
     /// The number of connections in the last hour, and the last clients.
-    pub fn of_last_hour(&mut self, now: Instant) -> (u64, Vec<String>) {
+    pub(crate) fn of_last_hour(&mut self, now: Instant) -> (u64, Vec<String>) {
         self.remove_old(now);
         let count = self.counts.iter().map(|(_, count)| count).sum();
         (count, self.clients.iter().map(|(_, client)| client.clone()).collect())

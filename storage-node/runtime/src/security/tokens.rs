@@ -23,9 +23,9 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 /// The longest names in Kubernetes and a key of 4096 bits make a token of 3.5 KiB.
-pub const MAX_TOKEN_BYTES: usize = 4 << 10;
+pub(crate) const MAX_TOKEN_BYTES: usize = 4 << 10;
 /// How much the clocks of the API server and of a node may differ.
-pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
+pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 /// The lifetime of a token in seconds, from its creation. A deleted pod has access for this long.
 const MAX_LIFETIME: u64 = 60 * 60;
 /// The number of verified tokens in memory. At the limit, all are verified again.
@@ -73,7 +73,7 @@ pub struct Token {
 }
 
 /// Whether a secret has the form of a token. Generated secrets never have it.
-pub fn is_token(secret: &str) -> bool {
+pub(crate) fn is_token(secret: &str) -> bool {
     // The beginning of a JSON object in base64.
     secret.starts_with("eyJ") && secret.bytes().filter(|byte| *byte == b'.').count() == 2
 }
@@ -229,7 +229,7 @@ fn decode<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {
 /// The issuer of this cluster, and the tokens that were verified. So a client that authenticates each
 /// request costs one check.
 #[derive(Default)]
-pub struct Tokens(RwLock<State>);
+pub(crate) struct Tokens(RwLock<State>);
 
 #[derive(Default)]
 struct State {
@@ -243,7 +243,7 @@ struct State {
 
 impl Tokens {
     /// Replaces the issuer and its keys.
-    pub fn set_issuer(&self, issuer: Option<&Arc<TokenIssuer>>) {
+    pub(crate) fn set_issuer(&self, issuer: Option<&Arc<TokenIssuer>>) {
         if self.0.read().issuer.as_ref() == issuer {
             return;
         }
@@ -254,12 +254,12 @@ impl Tokens {
     }
 
     /// Whether tokens can be verified.
-    pub fn has_issuer(&self) -> bool {
+    pub(crate) fn has_issuer(&self) -> bool {
         self.0.read().verifier.is_some()
     }
 
     /// Verifies a token at this time, in milliseconds since 1970.
-    pub fn verify(&self, token: &str, now_ms: u64) -> Result<Token, TokenError> {
+    pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Result<Token, TokenError> {
         let hash: [u8; 32] = Sha256::digest(token).into();
         let verifier = {
             let state = self.0.read();
@@ -282,7 +282,7 @@ impl Tokens {
     }
 
     /// Removes the tokens that have expired. Returns whether there were any since the last call.
-    pub fn remove_expired(&self, now_ms: u64) -> bool {
+    pub(crate) fn remove_expired(&self, now_ms: u64) -> bool {
         if self.0.read().expiries.first().is_none_or(|first| *first > now_ms) {
             return false;
         }

@@ -25,12 +25,12 @@ use super::Connections;
 
 #[derive(Debug)]
 pub struct ClientConnection {
-    pub protocol: Protocol,
+    pub(crate) protocol: Protocol,
     /// Its address and its name.
-    pub presence: ClientPresence,
+    pub(crate) presence: ClientPresence,
     has_user_agent: AtomicBool,
     /// Whether others can read the secrets that the client sends.
-    pub transport: Arc<Transport>,
+    pub(crate) transport: Arc<Transport>,
     /// Whether a new client may replace this one until it has authenticated.
     pub(super) must_authenticate: bool,
     pub(super) accepted_at: Instant,
@@ -49,7 +49,11 @@ pub struct ClientConnection {
 
 impl ClientConnection {
     /// Accepts a connection over TCP, with or without TLS.
-    pub fn accept(protocol: Protocol, stream: Box<dyn Socket>, tls: &Arc<Tls>) -> (ServerStream, Arc<Self>) {
+    pub(crate) fn accept(
+        protocol: Protocol,
+        stream: Box<dyn Socket>,
+        tls: &Arc<Tls>,
+    ) -> (ServerStream, Arc<Self>) {
         let address = stream.peer_addr().map_or_default(|address| address.to_string());
         let must_authenticate = tls.access().policy().mode == SecurityMode::Required;
         let stream = tls.accept(stream);
@@ -93,7 +97,7 @@ impl ClientConnection {
 
     /// Checks whether the caller may use this node over this connection. Security may have become
     /// required after the client had authenticated without TLS.
-    pub fn check_access(
+    pub(crate) fn check_access(
         &self,
         access: &AccessControl,
         policy: &AccessPolicy,
@@ -105,7 +109,7 @@ impl ClientConnection {
     }
 
     /// As [`Self::check_access`], without a line in the audit log.
-    pub fn check_policy(&self, policy: &AccessPolicy, caller: &Caller) -> Result<(), Failure> {
+    pub(crate) fn check_policy(&self, policy: &AccessPolicy, caller: &Caller) -> Result<(), Failure> {
         if policy.requires_client_tls() && !self.transport.is_secure() {
             return Err(failure::tls_required());
         }
@@ -118,7 +122,7 @@ impl ClientConnection {
     /// Records a request, if its caller has access. From the first one on, no other client replaces
     /// this one. If it is anonymous or not encrypted, and from another machine, the client is reported
     /// as insecure. Fails if the user has too many connections.
-    pub fn record_request(&self, access: &AccessControl, caller: &Caller) -> Result<(), Failure> {
+    pub(crate) fn record_request(&self, access: &AccessControl, caller: &Caller) -> Result<(), Failure> {
         let is_login = self.user.get().is_none() && *caller != Caller::Anonymous;
         let is_first = is_login || !self.has_made_request.load(Ordering::Relaxed);
         if !is_first || access.policy().check(caller, Action::Inspect).is_err() {
@@ -152,17 +156,17 @@ impl ClientConnection {
         Ok(())
     }
 
-    pub fn holder(&self) -> Holder {
+    pub(crate) fn holder(&self) -> Holder {
         self.user.get().unwrap_or(&UserId::ANONYMOUS).holder(Purpose::Connections(self.protocol))
     }
 
     /// Whether the client must authenticate, and has not.
-    pub fn is_unauthenticated(&self) -> bool {
+    pub(crate) fn is_unauthenticated(&self) -> bool {
         self.must_authenticate && !self.has_made_request.load(Ordering::Relaxed)
     }
 
     /// Names the client after the first request of its connection.
-    pub fn record_user_agent(&self, headers: &HeaderMap) {
+    pub(crate) fn record_user_agent(&self, headers: &HeaderMap) {
         if !self.has_user_agent.load(Ordering::Relaxed) {
             self.has_user_agent.store(true, Ordering::Relaxed);
             let user_agent =
@@ -172,7 +176,7 @@ impl ClientConnection {
     }
 
     /// Runs the task of the connection. It is dropped once other clients need its place or its memory.
-    pub async fn run_until_replaced(self: Arc<Self>, task: impl Future) {
+    pub(crate) async fn run_until_replaced(self: Arc<Self>, task: impl Future) {
         let replaced = poll_fn(|context| {
             self.replaced.register(context.waker());
             if self.is_replaced.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
@@ -185,7 +189,7 @@ impl ClientConnection {
     }
 
     /// Closes the connection in favour of others.
-    pub fn replace(&self) {
+    pub(crate) fn replace(&self) {
         self.is_replaced.store(true, Ordering::Release);
         self.replaced.wake();
     }

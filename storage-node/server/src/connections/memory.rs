@@ -13,13 +13,13 @@ use tokio::time::Instant;
 use super::client::ClientConnection;
 
 /// Each connection may always use this much memory, so small requests are served whatever others hold.
-pub const ALLOWANCE_BYTES: usize = 64 << 10;
+pub(crate) const ALLOWANCE_BYTES: usize = 64 << 10;
 /// At the memory limit, connections are closed that have released none of their memory for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pool for requests, and the connections that use it.
 #[derive(Debug)]
-pub struct RequestMemory {
+pub(crate) struct RequestMemory {
     pub(super) pool: Arc<Pool>,
     next_id: AtomicU64,
     holders: Mutex<Holders>,
@@ -45,10 +45,10 @@ pub(super) struct Account {
 /// The pool is full, or the user has its share.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the node's memory limit for connections is reached")]
-pub struct MemoryLimitReached;
+pub(crate) struct MemoryLimitReached;
 
 impl RequestMemory {
-    pub fn new(pool: Arc<Pool>) -> Arc<Self> {
+    pub(crate) fn new(pool: Arc<Pool>) -> Arc<Self> {
         Arc::new(Self { pool, next_id: AtomicU64::new(1), holders: Mutex::default() })
     }
 
@@ -92,7 +92,7 @@ impl RequestMemory {
 
 impl Account {
     /// Sets the memory of the connection. On an error the old size stays.
-    pub fn resize(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
         let before = self.reservation.bytes();
         let after = bytes.saturating_sub(ALLOWANCE_BYTES);
         if after == 0 && before == 0 {
@@ -120,7 +120,7 @@ impl Account {
     }
 
     /// The same without a limit.
-    pub fn force_resize(&mut self, bytes: usize) {
+    pub(crate) fn force_resize(&mut self, bytes: usize) {
         let before = self.reservation.bytes();
         self.reservation.transfer(self.client.holder());
         self.reservation.force_resize(bytes.saturating_sub(ALLOWANCE_BYTES));

@@ -34,16 +34,16 @@ struct State {
 }
 
 impl Slots {
-    pub fn new(max_connections: usize) -> Self {
+    pub(crate) fn new(max_connections: usize) -> Self {
         Self { pool: Pool::new(max_connections), state: Mutex::default() }
     }
 
-    pub fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.pool.capacity()
     }
 
     /// Adds a connection, unless its share is used up. A client that must authenticate needs none yet.
-    pub fn add(&self, id: u64, client: &Arc<ClientConnection>) -> bool {
+    pub(crate) fn add(&self, id: u64, client: &Arc<ClientConnection>) -> bool {
         let mut state = self.state.lock();
         if client.must_authenticate {
             self.add_unauthenticated(&mut state, id, Arc::clone(client));
@@ -57,7 +57,7 @@ impl Slots {
     }
 
     /// Counts a connection for a user. If the user has its share, the connection counts as unauthenticated.
-    pub fn assign(&self, id: u64, user: UserId, protocol: Protocol) -> bool {
+    pub(crate) fn assign(&self, id: u64, user: UserId, protocol: Protocol) -> bool {
         let holder = holder_of(user, protocol);
         let mut state = self.state.lock();
         if state.assigned.get(&id).is_some_and(|(slot, _)| slot.holder() == holder) {
@@ -76,7 +76,7 @@ impl Slots {
         true
     }
 
-    pub fn remove(&self, id: u64, protocol: Protocol) {
+    pub(crate) fn remove(&self, id: u64, protocol: Protocol) {
         self.state.lock().remove(id, protocol);
     }
 

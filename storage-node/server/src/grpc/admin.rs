@@ -29,7 +29,7 @@ type MapStream = BoxStream<'static, Result<MapResponse, Status>>;
 
 /// The service for cluster administration.
 #[derive(Clone)]
-pub struct AdminService {
+pub(crate) struct AdminService {
     node: Arc<Node>,
     poller: Arc<MapPoller>,
 }
@@ -63,7 +63,7 @@ impl MapPoller {
 
 impl AdminService {
     /// Creates the service of a node.
-    pub fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
         Self { node, poller: Arc::new(MapPoller { last: Mutex::new((clock::now(), Arc::default())) }) }
     }
 

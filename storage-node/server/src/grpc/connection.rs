@@ -53,7 +53,7 @@ const HEADERS_FRAME: u8 = 1;
 
 /// What the calls of a connection share.
 #[derive(Clone)]
-pub struct GrpcConnection {
+pub(crate) struct GrpcConnection {
     /// The memory of the calls.
     pub memory: ConnectionMemory,
     /// Notified when a large request must wait for its turn.
@@ -84,7 +84,7 @@ impl Drop for PendingLogin {
 }
 
 /// A connection that counts towards the connection limit until it is dropped.
-pub struct AdmittedStream {
+pub(crate) struct AdmittedStream {
     stream: ServerStream,
     pub(super) connection: GrpcConnection,
     has_written: bool,
@@ -137,7 +137,7 @@ impl Frames {
 
 impl GrpcConnection {
     /// Stands for all connections of a listener without a connection limit.
-    pub fn shared(pool: Arc<Pool>) -> Self {
+    pub(crate) fn shared(pool: Arc<Pool>) -> Self {
         Self::new(ConnectionMemory::new(Connections::for_system(Protocol::Grpc, pool)))
     }
 
@@ -197,7 +197,7 @@ impl GrpcConnection {
 
 /// Applies the connection limit to accepted connections, and serves them with TLS if they use it. A
 /// connection over the limit is closed, so that its client tries another node.
-pub fn limit_connections(
+pub(crate) fn limit_connections(
     port: Box<dyn Acceptor>,
     connections: Arc<Connections>,
     tls: Arc<Tls>,

@@ -27,7 +27,7 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::from_descriptors);
 
 /// The type of a request.
 #[derive(Debug, Clone, Copy)]
-pub struct MessageType(usize);
+pub(crate) struct MessageType(usize);
 
 struct Schema {
     /// The name of each type, and its fields by their numbers.
@@ -54,12 +54,12 @@ enum Content {
 
 impl MessageType {
     /// The request of one of our methods.
-    pub fn of_method(path: &str) -> Option<Self> {
+    pub(crate) fn of_method(path: &str) -> Option<Self> {
         SCHEMA.requests.get(path).copied()
     }
 
     /// The memory that a message takes in addition to its bytes, while its request runs.
-    pub fn decoded_bytes(self, message: &[u8]) -> Result<usize, Failure> {
+    pub(crate) fn decoded_bytes(self, message: &[u8]) -> Result<usize, Failure> {
         SCHEMA.measure(self, message, MAX_DEPTH)
     }
 }

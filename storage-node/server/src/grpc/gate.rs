@@ -50,7 +50,7 @@ const MAX_OTHER_REQUEST_BYTES: usize = 1 << 10;
 
 /// Who can connect to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Audience {
+pub(crate) enum Audience {
     /// Anyone. The metadata of a call has the name and the secret of its user.
     Clients,
     /// The owner of this node, who may do everything.
@@ -61,7 +61,7 @@ pub enum Audience {
 
 /// The layer around the services of a listener.
 #[derive(Clone)]
-pub struct Gate {
+pub(crate) struct Gate {
     operations: Operations,
     audience: Audience,
     /// For connections that have no memory account of their own.
@@ -70,11 +70,11 @@ pub struct Gate {
 
 /// The services of a listener behind their gate.
 #[derive(Clone)]
-pub struct GatedRoutes(Arc<(Gate, Routes)>);
+pub(crate) struct GatedRoutes(Arc<(Gate, Routes)>);
 
 impl Gate {
     /// Creates the gate of a listener.
-    pub fn new(node: &Arc<Node>, audience: Audience) -> Self {
+    pub(crate) fn new(node: &Arc<Node>, audience: Audience) -> Self {
         let shared = GrpcConnection::shared(Arc::clone(&node.admission.pools.requests));
         Self { operations: Operations::new(Arc::clone(node), Protocol::Grpc), audience, shared }
     }
@@ -159,18 +159,18 @@ impl Service<Request<Body>> for GatedRoutes {
 }
 
 /// Whether a call is for keys and ends by itself, unlike a watch or a pipeline.
-pub fn is_short_call(path: &str) -> bool {
+pub(crate) fn is_short_call(path: &str) -> bool {
     path.strip_prefix(KV).is_some_and(|method| !matches!(method, "Stream" | "Watch"))
 }
 
 /// Whether a call shows that its client balances over the nodes, as the published service configs do.
-pub fn is_health_watch(path: &str) -> bool {
+pub(crate) fn is_health_watch(path: &str) -> bool {
     path.strip_prefix(HEALTH) == Some("Watch")
 }
 
 impl GatedRoutes {
     /// Completes when the cluster has got a further node.
-    pub async fn node_added(&self) {
+    pub(crate) async fn node_added(&self) {
         if let Ok(mut map) = self.0.0.operations.member().map(|member| member.router.watch_map()) {
             let known: BTreeSet<_> = map.borrow().map().nodes.keys().copied().collect();
             if map.wait_for(|map| map.map().nodes.keys().any(|node| !known.contains(node))).await.is_ok() {
@@ -181,7 +181,7 @@ impl GatedRoutes {
     }
 
     /// Counts the calls of a new connection.
-    pub fn connection_calls(&self) -> ConnectionCalls {
+    pub(crate) fn connection_calls(&self) -> ConnectionCalls {
         ConnectionCalls::new(Arc::clone(&self.0.0.operations.node().admission.load))
     }
 

@@ -15,10 +15,10 @@ const STEP_BYTES: usize = 64 << 10;
 /// The most compressed bytes of one step. Empty blocks take time, but give no data.
 const STEP_INPUT_BYTES: usize = 16 << 10;
 /// The memory of the decoder, and of the data of a step.
-pub const DECODER_BYTES: usize = (64 << 10) + STEP_BYTES;
+pub(crate) const DECODER_BYTES: usize = (64 << 10) + STEP_BYTES;
 
 /// A message that is being decompressed.
-pub struct Decompression {
+pub(crate) struct Decompression {
     decoder: GzDecoder<Input>,
     /// The bytes that are still expected.
     missing: usize,
@@ -36,7 +36,7 @@ struct Input {
 impl Decompression {
     /// Begins with a compressed message. Also returns the prefix of the uncompressed one. Its length is that in the
     /// gzip trailer, so it is checked and reserved before any work is done.
-    pub fn begin(
+    pub(crate) fn begin(
         mut message: Bytes,
         rest: Bytes,
         memory: MemoryReservation,
@@ -49,7 +49,7 @@ impl Decompression {
     }
 
     /// The next data of the uncompressed message. It may be empty.
-    pub fn step(&mut self) -> Result<Bytes, Failure> {
+    pub(crate) fn step(&mut self) -> Result<Bytes, Failure> {
         let mut data = vec![0; self.missing.min(STEP_BYTES)];
         let length = match self.read(&mut data) {
             Ok(length @ 1..) => length,
@@ -62,7 +62,7 @@ impl Decompression {
     }
 
     /// Verifies the checksum, and that nothing is left. Returns the data after the message.
-    pub fn finish(mut self) -> Result<Bytes, Failure> {
+    pub(crate) fn finish(mut self) -> Result<Bytes, Failure> {
         match self.read(&mut [0]) {
             Ok(0) if self.decoder.get_ref().data.is_empty() => Ok(self.rest),
             _ => Err(invalid()),

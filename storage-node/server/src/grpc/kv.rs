@@ -41,7 +41,7 @@ const FRAME_BYTES: usize = 512;
 type CallResult = Result<Response<Body>, Status>;
 
 /// An authenticated call.
-pub struct KvCall {
+pub(crate) struct KvCall {
     /// The operations of its caller.
     pub operations: Operations,
     /// Its headers.
@@ -52,7 +52,7 @@ pub struct KvCall {
 
 impl KvCall {
     /// Runs a method.
-    pub fn serve(self, method: &str, requests: Requests) -> BoxFuture<'static, CallResult> {
+    pub(crate) fn serve(self, method: &str, requests: Requests) -> BoxFuture<'static, CallResult> {
         match method {
             "Get" => self.run::<GetRequest>(requests).boxed(),
             "Exists" => self.run::<ExistsRequest>(requests).boxed(),

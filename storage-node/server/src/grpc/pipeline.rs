@@ -46,7 +46,7 @@ const MAX_AWAITED_VALUES: usize = 32;
 const VALUES_PER_BATCH: usize = 16;
 
 /// A request or a result, and the memory that is reserved for it.
-pub struct CountedMessage<T> {
+pub(crate) struct CountedMessage<T> {
     /// The request or result.
     pub value: T,
     /// None: it is too small to count.
@@ -60,7 +60,7 @@ impl<T> From<T> for CountedMessage<T> {
 }
 
 /// One stream of operations.
-pub struct Pipeline<I, B> {
+pub(crate) struct Pipeline<I, B> {
     input: Option<I>,
     begin: B,
     arrived: VecDeque<Operation>,
@@ -124,7 +124,7 @@ where
     F: Future<Output = CountedMessage<OperationResult>> + Send + Unpin + 'static,
 {
     /// Creates a pipeline. `begin` starts an operation.
-    pub fn new(input: I, begin: B) -> Self {
+    pub(crate) fn new(input: I, begin: B) -> Self {
         Self {
             input: Some(input),
             begin,
@@ -373,13 +373,13 @@ fn may_be_repeated(result: &OperationResult) -> bool {
 
 /// The memory of the operations of a request while they run, in addition to the decoded request. They keep it for as
 /// long as the client reads nothing. Reads of values do not count, because only a few of them run at a time.
-pub fn running_bytes(request: &StreamRequest) -> usize {
+pub(crate) fn running_bytes(request: &StreamRequest) -> usize {
     let kinds = request.operations.iter().filter_map(|operation| operation.operation.as_ref());
     kinds.filter(|kind| value_count(kind) == 0).take(MAX_IN_FLIGHT).count() * RUNNING_OPERATION_BYTES
 }
 
 /// The number of values that the result of an operation counts as.
-pub fn value_count(kind: &OperationKind) -> usize {
+pub(crate) fn value_count(kind: &OperationKind) -> usize {
     match kind {
         OperationKind::Get(get) => usize::from(!get.without_value),
         OperationKind::Modify(modify) => usize::from(modify.returns_before()),

@@ -48,7 +48,7 @@ const HEAD_BYTES: usize = PREFIX_BYTES + 256;
 
 /// Lets the client of a call send more. Without it, the body does that for all data that is taken from it.
 #[derive(Clone)]
-pub struct CallFlow(pub h2::FlowControl);
+pub(crate) struct CallFlow(pub h2::FlowControl);
 
 /// The turn of a large message.
 enum Turn {
@@ -59,7 +59,7 @@ enum Turn {
 }
 
 /// The received data of a call.
-pub struct Inbox {
+pub(crate) struct Inbox {
     body: Body,
     flow: Option<CallFlow>,
     /// The size of the data that the reader has taken last.
@@ -71,7 +71,7 @@ pub struct Inbox {
 }
 
 /// The messages of a call, each with its prefix and its memory.
-pub struct Requests {
+pub(crate) struct Requests {
     inbox: Arc<Mutex<Inbox>>,
     message_type: Option<MessageType>,
     max_bytes: usize,
@@ -92,7 +92,7 @@ pub struct Requests {
 impl Inbox {
     /// Reserves memory for the data that waits in the HTTP/2 library, or fails the call. The library does
     /// not say how much that is. So the data is taken from it, or else counts as a full window.
-    pub fn count_unread(&mut self) {
+    pub(crate) fn count_unread(&mut self) {
         let reader = self.reader.clone();
         // With a flow of our own, the window limits the backlog.
         let max_bytes = if self.flow.is_some() { usize::MAX } else { MAX_BACKLOG_BYTES };
@@ -111,7 +111,7 @@ impl Inbox {
     }
 
     /// Lets the client send this many more bytes.
-    pub fn acknowledge(&mut self, bytes: usize) {
+    pub(crate) fn acknowledge(&mut self, bytes: usize) {
         if let Some(CallFlow(flow)) = &mut self.flow {
             // This fails only for more than was received.
             let _ = flow.release_capacity(bytes);
@@ -149,7 +149,7 @@ impl Inbox {
 
 impl Requests {
     /// The messages in a body, of at most `max_bytes` each. Without a type, they have no repeated fields.
-    pub fn new(
+    pub(crate) fn new(
         (body, flow): (Body, Option<CallFlow>),
         connection: &GrpcConnection,
         message_type: Option<MessageType>,
@@ -184,12 +184,12 @@ impl Requests {
 
     /// Lets large messages wait for the share of their table. It is their first field, or that of a message at
     /// this depth.
-    pub fn with_turns(self, operations: Operations, depth: usize) -> Self {
+    pub(crate) fn with_turns(self, operations: Operations, depth: usize) -> Self {
         Self { turns: Some((operations, depth)), ..self }
     }
 
     /// The message of a call that has only one.
-    pub async fn single<T: Message + Default>(mut self) -> Result<(T, MemoryReservation), Status> {
+    pub(crate) async fn single<T: Message + Default>(mut self) -> Result<(T, MemoryReservation), Status> {
         let missing = || status(failure::invalid("the call has no request message"));
         let (message, memory) = self.next().await.ok_or_else(missing)??;
         // Without the end of the stream, the client would get a reset after the response.
@@ -344,7 +344,7 @@ fn first_text(mut message: &[u8], depth: usize) -> Option<&[u8]> {
 }
 
 /// Decodes a message with its prefix.
-pub fn decode<T: Message + Default>(mut message: impl bytes::Buf) -> Result<T, Status> {
+pub(crate) fn decode<T: Message + Default>(mut message: impl bytes::Buf) -> Result<T, Status> {
     message.advance(PREFIX_BYTES);
     T::decode(message).map_err(|error| status(failure::invalid(error.to_string())))
 }

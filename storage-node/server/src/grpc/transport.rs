@@ -57,7 +57,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 const RECONNECT_DELAY_MS: (u64, u64) = (30_000, 40_000);
 
 /// Serves connections until `stop`, and then until their calls have ended.
-pub async fn serve(
+pub(crate) async fn serve(
     routes: GatedRoutes,
     incoming: impl Stream<Item = io::Result<AdmittedStream>>,
     stop: CancellationToken,

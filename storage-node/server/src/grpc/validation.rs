@@ -30,15 +30,15 @@ struct Outer<'a> {
     is_atomic: bool,
 }
 
-pub fn check_operation(kind: &OperationKind) -> Result<(), Failure> {
+pub(crate) fn check_operation(kind: &OperationKind) -> Result<(), Failure> {
     Ok(operation(kind, None)?)
 }
 
-pub fn check_scan(scan: &ScanRequest) -> Result<(), Failure> {
+pub(crate) fn check_scan(scan: &ScanRequest) -> Result<(), Failure> {
     Ok(reject_if(scan.keys_only && !scan.paths.is_empty(), "paths", "cannot be set with `keys_only`")?)
 }
 
-pub fn check_watch(begin: &BeginWatch) -> Result<(), Failure> {
+pub(crate) fn check_watch(begin: &BeginWatch) -> Result<(), Failure> {
     Ok(within(begin.progress_ms, PROGRESS_INTERVALS_MS, "begin.progress_ms")?)
 }
 

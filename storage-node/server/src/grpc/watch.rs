@@ -25,7 +25,7 @@ struct WatchStream {
 
 /// Streams the responses of a watch, and handles further requests of the client meanwhile. The next
 /// response is read from the partitions only when the client has taken the previous one.
-pub async fn begin(
+pub(crate) async fn begin(
     operations: &Operations,
     requests: Requests,
 ) -> Result<impl Stream<Item = Result<WatchResponse, Status>> + use<>, Status> {

@@ -21,7 +21,7 @@ const SEC_FETCH_MODE: &str = "sec-fetch-mode";
 
 /// Makes the routes of a router require a caller who may read the state of the cluster. Handlers
 /// find the [`Caller`] in the extensions of the request.
-pub fn authenticate(router: Router, access: &Arc<AccessControl>) -> Router {
+pub(crate) fn authenticate(router: Router, access: &Arc<AccessControl>) -> Router {
     let access = Arc::clone(access);
     router.route_layer(middleware::from_fn(move |request: Request, next: Next| {
         let access = Arc::clone(&access);

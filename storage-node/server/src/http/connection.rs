@@ -51,23 +51,23 @@ const OVER_LIMIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The memory of one request, until it has a response.
 #[derive(Debug, Clone)]
-pub struct MemoryAccount {
+pub(crate) struct MemoryAccount {
     reservation: Arc<Mutex<MemoryReservation>>,
 }
 
 impl MemoryAccount {
     /// Adds to the memory of the request.
-    pub fn grow(&self, bytes: usize) -> Result<(), MemoryLimitReached> {
+    pub(crate) fn grow(&self, bytes: usize) -> Result<(), MemoryLimitReached> {
         self.reservation.lock().grow(bytes)
     }
 
     /// Keeps the turn of a large request until it has a response.
-    pub fn hold(&self, turn: Option<RequestTurn>) {
+    pub(crate) fn hold(&self, turn: Option<RequestTurn>) {
         self.reservation.lock().turn = turn;
     }
 
     /// Takes all memory out of the account.
-    pub fn take(&self) -> MemoryReservation {
+    pub(crate) fn take(&self) -> MemoryReservation {
         let mut reservation = self.reservation.lock();
         let empty = reservation.connection().empty_reservation();
         std::mem::replace(&mut reservation, empty)
@@ -76,7 +76,7 @@ impl MemoryAccount {
 
 /// Serves a connection until the client closes it. In a shutdown, the connection ends after the next
 /// response.
-pub async fn serve(
+pub(crate) async fn serve(
     stream: Box<dyn Duplex>,
     permit: ConnectionPermit,
     router: Router,
@@ -120,7 +120,7 @@ pub async fn serve(
 }
 
 /// Serves a single request with short timeouts, then closes the connection.
-pub async fn serve_one_request(
+pub(crate) async fn serve_one_request(
     stream: Box<dyn Duplex>,
     client: Arc<ClientConnection>,
     router: Router,
@@ -148,7 +148,7 @@ async fn respond(router: Router, request: Request) -> axum::response::Response {
 }
 
 /// A response body whose memory stays reserved until it is sent or dropped.
-pub struct AccountedBody {
+pub(crate) struct AccountedBody {
     body: Body,
     /// For the next part of the body.
     memory: MemoryReservation,
@@ -157,7 +157,7 @@ pub struct AccountedBody {
 impl AccountedBody {
     /// Turns the memory of a request into that of its response. Fails if the memory limit is reached. A
     /// stream reserves each part when it is ready, and ends with an error at the limit.
-    pub fn reserve(body: Body, account: &MemoryAccount) -> Result<Self, MemoryLimitReached> {
+    pub(crate) fn reserve(body: Body, account: &MemoryAccount) -> Result<Self, MemoryLimitReached> {
         let mut memory = account.take();
         memory.resize(usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX))?;
         Ok(Self { body, memory })

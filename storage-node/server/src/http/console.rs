@@ -28,7 +28,7 @@ pub struct File {
 }
 
 /// Serves these files. Without files, a page says that the console is missing.
-pub fn router(files: &'static [File]) -> Router {
+pub(crate) fn router(files: &'static [File]) -> Router {
     let serve = move |request: Request| std::future::ready(respond(files, request.uri().path()));
     Router::new()
         .route("/", get(async || Redirect::temporary("/console")))

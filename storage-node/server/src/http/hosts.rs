@@ -22,7 +22,7 @@ use super::rest::problem::{Kind, Problem};
 const PRIVATE_DOMAINS: [&str; 3] = [".localhost", ".svc", ".svc.cluster.local"];
 
 /// The allowed host names: those of the settings, and the node's own.
-pub fn allowed(config: &NodeConfig, host_name: Option<String>) -> AllowedHosts {
+pub(crate) fn allowed(config: &NodeConfig, host_name: Option<String>) -> AllowedHosts {
     let advertised = [&config.advertise_grpc, &config.advertise_peer, &config.advertise_http];
     let advertised = advertised.map(|address| address.host().to_owned());
     let service = advertised.iter().find_map(|host| service_name(host));
@@ -39,7 +39,7 @@ fn service_name(advertised: &str) -> Option<String> {
 }
 
 /// Makes a router reject requests to all other host names.
-pub fn reject_unknown_hosts(router: Router, allowed: &Arc<AllowedHosts>) -> Router {
+pub(crate) fn reject_unknown_hosts(router: Router, allowed: &Arc<AllowedHosts>) -> Router {
     let allowed = Arc::clone(allowed);
     router.layer(middleware::from_fn(move |request: Request, next: Next| {
         let rejection = check_host(request.headers(), &allowed);

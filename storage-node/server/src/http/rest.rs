@@ -38,26 +38,26 @@ use super::authentication;
 use crate::Operations;
 use crate::connections::ClientConnection;
 
-pub mod api_docs;
-pub mod batch;
-pub mod body;
-pub mod cluster;
+pub(crate) mod api_docs;
+pub(crate) mod batch;
+pub(crate) mod body;
+pub(crate) mod cluster;
 mod command;
 pub mod conditions;
-pub mod idempotency;
-pub mod indexes;
-pub mod keys;
-pub mod layers;
-pub mod openapi;
+pub(crate) mod idempotency;
+pub(crate) mod indexes;
+pub(crate) mod keys;
+pub(crate) mod layers;
+pub(crate) mod openapi;
 mod patch;
-pub mod problem;
-pub mod range;
-pub mod sessions;
-pub mod stats;
-pub mod tables;
+pub(crate) mod problem;
+pub(crate) mod range;
+pub(crate) mod sessions;
+pub(crate) mod stats;
+pub(crate) mod tables;
 pub mod url;
-pub mod values;
-pub mod watch;
+pub(crate) mod values;
+pub(crate) mod watch;
 
 use problem::Problem;
 
@@ -67,11 +67,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// The response to a request, or the problem that prevented it.
-pub type ApiResult = Result<Response, Problem>;
+pub(crate) type ApiResult = Result<Response, Problem>;
 
 /// The state that all handlers share.
 #[derive(Clone)]
-pub struct Api {
+pub(crate) struct Api {
     operations: Arc<Operations>,
     /// Who makes the request.
     caller: Caller,
@@ -95,7 +95,7 @@ impl FromRequestParts<Api> for Api {
 }
 
 /// The routes under `/api/v1` and `/problems`.
-pub fn router(operations: Operations) -> Router {
+pub(crate) fn router(operations: Operations) -> Router {
     let config = Arc::clone(&operations.node().config);
     let access = Arc::clone(&operations.node().access);
     let (router, document) = openapi::routes().split_for_parts();
@@ -116,49 +116,49 @@ pub fn router(operations: Operations) -> Router {
 
 impl Api {
     /// The size limits of requests.
-    pub fn config(&self) -> &NodeConfig {
+    pub(crate) fn config(&self) -> &NodeConfig {
         &self.operations.node().config
     }
 
     /// The maximum size of a JSON body that carries this many bytes of values. Quotes, escapes and
     /// base64 may double their size.
-    pub fn max_json_bytes(value_bytes: usize) -> usize {
+    pub(crate) fn max_json_bytes(value_bytes: usize) -> usize {
         value_bytes.saturating_mul(2).saturating_add(JSON_OVERHEAD_BYTES)
     }
 
     /// The node as a member of its cluster.
-    pub fn member(&self) -> Result<Arc<Member>, Problem> {
+    pub(crate) fn member(&self) -> Result<Arc<Member>, Problem> {
         self.operations.check_data()?;
         Ok(self.operations.member()?)
     }
 
     /// Executes an operation on data.
-    pub async fn run<O: TypedOperation>(&self, operation: O) -> Result<O::Response, Problem> {
+    pub(crate) async fn run<O: TypedOperation>(&self, operation: O) -> Result<O::Response, Problem> {
         self.member()?;
         let operations = &self.operations;
         Ok(operations.run(&self.context(), operation).await?)
     }
 
     /// Returns one page of a scan.
-    pub async fn scan(&self, request: &ScanRequest) -> Result<ScanResponse, Problem> {
+    pub(crate) async fn scan(&self, request: &ScanRequest) -> Result<ScanResponse, Problem> {
         self.member()?;
         let operations = &self.operations;
         Ok(operations.scan(&self.context(), request).await?)
     }
 
     /// Returns one page of an index query.
-    pub async fn query(&self, request: &QueryRequest) -> Result<QueryResponse, Problem> {
+    pub(crate) async fn query(&self, request: &QueryRequest) -> Result<QueryResponse, Problem> {
         self.member()?;
         let operations = &self.operations;
         Ok(operations.query(&self.context(), request).await?)
     }
 
-    pub fn node_names(&self) -> Result<views::NodeNames, Problem> {
+    pub(crate) fn node_names(&self) -> Result<views::NodeNames, Problem> {
         Ok(views::NodeNames::new(&self.member()?.map_response().nodes))
     }
 
     /// Executes an admin call.
-    pub async fn admin<C: ReceivedCall>(&self, call: C) -> Result<C::Response, Problem> {
+    pub(crate) async fn admin<C: ReceivedCall>(&self, call: C) -> Result<C::Response, Problem> {
         self.member()?;
         Ok(self.operations.admin(&self.context(), call).await?)
     }
@@ -173,13 +173,13 @@ impl Api {
 }
 
 /// Builds a JSON response.
-pub fn json<T: Serialize>(status: StatusCode, body: &T) -> ApiResult {
+pub(crate) fn json<T: Serialize>(status: StatusCode, body: &T) -> ApiResult {
     let text = serde_json::to_vec(body).map_err(|error| failure::internal(error.to_string()))?;
     Ok((status, [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], text).into_response())
 }
 
 /// Whether the client prefers the raw bytes of a value to JSON.
-pub fn prefers_bytes(headers: &HeaderMap) -> bool {
+pub(crate) fn prefers_bytes(headers: &HeaderMap) -> bool {
     let mut bytes = 0.0_f32;
     let mut json = 0.0_f32;
     let ranges = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());

@@ -33,7 +33,7 @@ const DURATION: Duration = Duration::from_secs(12 * 60 * 60);
 const KEY_PURPOSE: &[u8] = b"trilith session";
 
 /// The session in the cookies of a request.
-pub fn in_cookies(headers: &HeaderMap) -> Option<&str> {
+pub(crate) fn in_cookies(headers: &HeaderMap) -> Option<&str> {
     let lines = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(';')).find_map(|cookie| {
         let (name, value) = cookie.trim().split_once('=')?;
@@ -42,7 +42,7 @@ pub fn in_cookies(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// The header `set-cookie` for a new session. None: end the session.
-pub fn set_cookie(session: Option<&str>, client: Option<&ClientConnection>) -> String {
+pub(crate) fn set_cookie(session: Option<&str>, client: Option<&ClientConnection>) -> String {
     let (value, seconds) = session.map_or(("", 0), |session| (session, DURATION.as_secs()));
     let is_encrypted = client.is_some_and(|client| client.transport.is_encrypted());
     let secure = if is_encrypted { "; Secure" } else { "" };
@@ -68,7 +68,7 @@ pub async fn authenticate(
 }
 
 /// Creates the session of a user who has authenticated with this secret.
-pub fn create(login: &Login, secret: &str) -> Option<String> {
+pub(crate) fn create(login: &Login, secret: &str) -> Option<String> {
     encrypt(login, secret, WallClock::default().now_ms())
 }
 

@@ -10,10 +10,10 @@ const ELEMENT_BYTES: usize = size_of::<Reply>() + size_of::<proto::v1::Reply>();
 
 /// The rest of an encoded reply. It iterates over the elements of all levels.
 #[derive(Debug, Clone)]
-pub struct ReplyParser(Bytes);
+pub(crate) struct ReplyParser(Bytes);
 
 #[derive(Debug)]
-pub struct Element {
+pub(crate) struct Element {
     kind: u8,
     /// The bytes of a string, or else the line after the kind.
     content: Bytes,
@@ -22,17 +22,17 @@ pub struct Element {
 }
 
 impl ReplyParser {
-    pub fn new(encoded: Bytes) -> Self {
+    pub(crate) fn new(encoded: Bytes) -> Self {
         Self(encoded)
     }
 
     /// The memory of the reply, until it is encoded for its client.
-    pub fn needed_bytes(&self) -> usize {
+    pub(crate) fn needed_bytes(&self) -> usize {
         2 * self.0.len() + self.clone().count() * ELEMENT_BYTES
     }
 
     /// None: the reply is invalid.
-    pub fn parse(&mut self) -> Option<Reply> {
+    pub(crate) fn parse(&mut self) -> Option<Reply> {
         self.parse_at(0)
     }
 

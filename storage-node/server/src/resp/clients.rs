@@ -29,7 +29,7 @@ const MAX_LISTED_IDS: usize = 1_000;
 
 /// The open connections of all Redis listeners.
 #[derive(Debug)]
-pub struct Clients {
+pub(crate) struct Clients {
     /// It is random, so that an id from CLIENT LIST is very unlikely to name a connection of another node
     /// too.
     first_id: u64,
@@ -38,7 +38,7 @@ pub struct Clients {
 
 /// One connection.
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     /// The connection id.
     pub id: u64,
     /// The client's address and name.
@@ -54,7 +54,7 @@ pub struct Client {
 
 /// The changing state of a connection.
 #[derive(Debug, Clone)]
-pub struct ClientState {
+pub(crate) struct ClientState {
     /// The authenticated user. Empty: there is none.
     pub user: String,
     /// The client library, as reported by the client.
@@ -84,7 +84,7 @@ pub struct ClientState {
 
 /// A registered connection. It is removed from the registry on drop.
 #[derive(Debug)]
-pub struct Registration {
+pub(crate) struct Registration {
     clients: Arc<Clients>,
     /// The connection.
     pub client: Arc<Client>,
@@ -100,14 +100,14 @@ impl Default for Clients {
 
 impl Clients {
     /// Lets other nodes list these connections.
-    pub fn share_through(self: &Arc<Self>, node: &Node) {
+    pub(crate) fn share_through(self: &Arc<Self>, node: &Node) {
         let clients = Arc::clone(self);
         // All listeners of a node have the same registry.
         let _ = node.client_list.set(Box::new(move |request: &ListClientsRequest| clients.list(request)));
     }
 
     /// Registers a connection.
-    pub fn register(
+    pub(crate) fn register(
         self: &Arc<Self>,
         id: u64,
         presence: ClientPresence,
@@ -143,16 +143,16 @@ impl Clients {
     }
 
     /// All connections, oldest first.
-    pub fn all(&self) -> Vec<Arc<Client>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
         self.all.lock().values().cloned().collect()
     }
 
     /// The number of open connections.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.all.lock().len()
     }
 
-    pub fn find(&self, id: u64) -> Option<Arc<Client>> {
+    pub(crate) fn find(&self, id: u64) -> Option<Arc<Client>> {
         self.all.lock().get(&id).cloned()
     }
 
@@ -174,7 +174,7 @@ impl Clients {
 
 impl Client {
     /// Sends a redirected invalidation. As in Redis, a connection without subscriptions does not get it.
-    pub fn invalidate(&self, invalidation: Invalidation) {
+    pub(crate) fn invalidate(&self, invalidation: Invalidation) {
         let queue = self.state.lock().queue.upgrade();
         if queue.is_some_and(|queue| !queue.add(Push::Invalidation(invalidation))) {
             self.kill.cancel();
@@ -182,7 +182,7 @@ impl Client {
     }
 
     /// The line for CLIENT LIST.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let state = self.state.lock().clone();
         let seconds = |since: Duration| since.as_secs();
         let [channels, patterns, shards] = state.subscriptions;
@@ -226,7 +226,7 @@ impl Drop for Registration {
 
 /// CLIENT LIST [TYPE type | ID id ...], with the connections of this node first. Nodes that do not respond
 /// are omitted. Only administrators see the connections of other users.
-pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     server.operations.node().pacer.wait_for_turn().await;
     let caller = server.operations.caller();
     let is_admin = server.permits(Action::Administer);

@@ -47,7 +47,7 @@ struct ClusterNode {
 }
 
 /// Fails with `MOVED` unless this node serves the slot.
-pub fn check_owner(server: &RespServer, slot: Slot) -> Result<(), CommandError> {
+pub(crate) fn check_owner(server: &RespServer, slot: Slot) -> Result<(), CommandError> {
     let Some(owner) = remote_owner(server, slot)? else { return Ok(()) };
     Err(CommandError::with_code(format!("MOVED {} {}:{}", slot.number(), owner.host, owner.port)))
 }
@@ -61,7 +61,7 @@ fn remote_owner(server: &RespServer, slot: Slot) -> Result<Option<ClusterNode>, 
 }
 
 /// The node that serves a bucket to clients.
-pub fn node_of(member: &Member, table: TableId, bucket: Bucket) -> NodeId {
+pub(crate) fn node_of(member: &Member, table: TableId, bucket: Bucket) -> NodeId {
     let map = member.router.map();
     let partition = map.owner_of(table, bucket).map(|partition| partition.id);
     partition.map_or(member.node, |partition| owner_of(member, partition).node)
@@ -76,7 +76,7 @@ fn owner_of(member: &Member, partition: PartitionId) -> SlotOwner {
 }
 
 /// CLUSTER and its subcommands.
-pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     let subcommand = word(words, 1);
     if is(subcommand, "KEYSLOT") {
         return Ok(Reply::Integer(Slot::of_key(word(words, 2)).number().into()));

@@ -39,7 +39,7 @@ use crate::connections::ALLOWANCE_BYTES;
 use crate::redis_calls::size_of_words;
 
 /// Timeout of one attempt to look up or create a table.
-pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A batch is executed when it has this many commands or about this many bytes. No round has more.
 const MAX_BATCH_COMMANDS: usize = 1000;
 const MAX_BATCH_BYTES: usize = 1 << 20;
@@ -50,7 +50,7 @@ const MAX_MERGED_REPLY_BYTES: usize = 80 << 20;
 
 /// Commands that wait for their replies.
 #[derive(Debug, Default)]
-pub struct CommandBatch {
+pub(crate) struct CommandBatch {
     /// The commands for partitions, in their order.
     lines: VecDeque<Line>,
     /// The position of the first one without a reply.
@@ -90,7 +90,7 @@ type Split = (Merge, bool);
 
 /// Where commands run, and how their replies are encoded.
 #[derive(Clone, Copy)]
-pub struct Target<'a> {
+pub(crate) struct Target<'a> {
     pub operations: &'a Operations,
     pub table: &'a str,
     pub version: Version,
@@ -99,7 +99,7 @@ pub struct Target<'a> {
 
 impl Target<'_> {
     /// Runs the first commands of a request on the partition of its first key. `request` creates it for each attempt.
-    pub async fn execute(
+    pub(crate) async fn execute(
         self,
         timeout: Duration,
         resent_commands: usize,
@@ -130,14 +130,14 @@ impl Target<'_> {
 
 impl CommandBatch {
     /// Adds a command whose keys are in one partition.
-    pub fn push(&mut self, command: &Command, words: Request) {
+    pub(crate) fn push(&mut self, command: &Command, words: Request) {
         let key = command.keys.of(&words).next().cloned().unwrap_or_default();
         self.push_line(key, words);
         self.pending.push_back(PendingReply::Next(command.name));
     }
 
     /// Adds a command as one for each of its keys.
-    pub fn push_split(&mut self, spec: &Spec, merge: Merge, words: &[Bytes]) {
+    pub(crate) fn push_split(&mut self, spec: &Spec, merge: Merge, words: &[Bytes]) {
         let Some((name, arguments)) = words.split_first() else { return };
         let parts = arguments.chunks(if let Keys::Range(_, _, step) = spec.keys { step } else { 1 });
         self.pending.push_back(PendingReply::Merged(
@@ -152,24 +152,24 @@ impl CommandBatch {
     }
 
     /// Adds a reply that needs no partition.
-    pub fn push_reply(&mut self, reply: Reply) {
+    pub(crate) fn push_reply(&mut self, reply: Reply) {
         self.pending.push_back(PendingReply::Known(reply));
     }
 
     /// Whether no reply is pending.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
     /// Whether the batch has reached its size limit and must be executed.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.lines.len().max(self.pending.len()) >= MAX_BATCH_COMMANDS
             || self.request_bytes >= MAX_BATCH_BYTES
     }
 
     /// Sends the next commands to their partitions. At least the first command gets its reply. After a failure,
     /// the connection must close behind the replies that are complete.
-    pub async fn run_round(
+    pub(crate) async fn run_round(
         &mut self,
         target: Target<'_>,
         memory: &ConnectionMemory,
@@ -222,7 +222,7 @@ impl CommandBatch {
     }
 
     /// The next reply, if it is complete.
-    pub fn next_reply(&mut self, recorder: Option<&mut CommandRecorder>) -> Option<Reply> {
+    pub(crate) fn next_reply(&mut self, recorder: Option<&mut CommandRecorder>) -> Option<Reply> {
         let answered = self.answered;
         let (command, merge, count) =
             match self.pending.pop_front_if(|pending| pending.lines() <= answered)? {
@@ -245,7 +245,7 @@ impl CommandBatch {
     }
 
     /// Sends the replies that are complete.
-    pub async fn write_replies(
+    pub(crate) async fn write_replies(
         &mut self,
         version: Version,
         recorder: &mut CommandRecorder,

@@ -10,7 +10,7 @@ use runtime::observability::metrics::commands::{Calls, CommandMetrics, TableComm
 /// A connection keeps the metrics of this many commands at hand.
 const MAX_RECENT_COMMANDS: usize = 8;
 
-pub struct CommandRecorder {
+pub(crate) struct CommandRecorder {
     table: Arc<TableCommands>,
     client: Arc<Calls>,
     recent: Vec<EqualCalls>,
@@ -26,14 +26,14 @@ struct EqualCalls {
 
 impl CommandRecorder {
     /// The table must exist.
-    pub fn new(node: &Node, table: &str, client: &str) -> Self {
+    pub(crate) fn new(node: &Node, table: &str, client: &str) -> Self {
         let operations = &node.metrics.operations;
         let table = Arc::clone(&operations.table(table, || true).commands);
         Self { table, client: operations.clients.of(client), recent: Vec::new() }
     }
 
     /// Records an executed command. It may be missing until [`Self::flush`].
-    pub fn record(&mut self, command: &'static str, took: Duration, reply: &Reply) {
+    pub(crate) fn record(&mut self, command: &'static str, took: Duration, reply: &Reply) {
         if let Some(calls) = self.recent.iter_mut().find(|calls| calls.command == command) {
             return calls.add(took, reply, &self.client);
         }
@@ -46,11 +46,11 @@ impl CommandRecorder {
     }
 
     /// Records a command that was not executed.
-    pub fn record_rejected(&self, command: &'static str) {
+    pub(crate) fn record_rejected(&self, command: &'static str) {
         self.table.of(command).rejected.inc();
     }
 
-    pub fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         self.recent.iter_mut().for_each(|calls| calls.flush(&self.client));
     }
 }
@@ -82,7 +82,7 @@ impl Drop for CommandRecorder {
     }
 }
 
-pub fn is_error(reply: &Reply) -> bool {
+pub(crate) fn is_error(reply: &Reply) -> bool {
     match reply {
         Reply::Encoded(bytes) => bytes.first() == Some(&b'-'),
         reply => matches!(reply, Reply::Error(_) | Reply::RawError(_)),

@@ -15,7 +15,7 @@ use super::{RespServer, command_table};
 
 /// The calls of a command on several tables.
 #[derive(Default)]
-pub struct CommandTotals {
+pub(crate) struct CommandTotals {
     latencies: Vec<u64>,
     time: Duration,
     failed: u64,
@@ -23,14 +23,14 @@ pub struct CommandTotals {
 }
 
 /// The hits and the misses.
-pub fn lookups(server: &RespServer) -> [u64; 2] {
+pub(crate) fn lookups(server: &RespServer) -> [u64; 2] {
     let add = |[hits, misses]: [u64; 2], table: Arc<TableCommands>| {
         [hits + table.hits.get(), misses + table.misses.get()]
     };
     visible_tables(server).fold([0; 2], add)
 }
 
-pub fn by_command(server: &RespServer) -> BTreeMap<&'static str, CommandTotals> {
+pub(crate) fn by_command(server: &RespServer) -> BTreeMap<&'static str, CommandTotals> {
     let mut all = BTreeMap::<_, CommandTotals>::new();
     for (command, metrics) in visible_tables(server).flat_map(|table| table.all()) {
         let totals = all.entry(command).or_default();
@@ -43,7 +43,7 @@ pub fn by_command(server: &RespServer) -> BTreeMap<&'static str, CommandTotals> 
 }
 
 /// LATENCY HISTOGRAM [command ...], and LATENCY LATEST. As by default in Redis, there is no latency monitor.
-pub fn latency(server: &RespServer, words: &[Bytes]) -> Reply {
+pub(crate) fn latency(server: &RespServer, words: &[Bytes]) -> Reply {
     if is(word(words, 1), "LATEST") {
         return Reply::Array(Vec::new());
     }
@@ -66,12 +66,12 @@ fn visible_tables(server: &RespServer) -> impl Iterator<Item = Arc<TableCommands
 }
 
 impl CommandTotals {
-    pub fn calls(&self) -> u64 {
+    pub(crate) fn calls(&self) -> u64 {
         self.latencies.iter().sum()
     }
 
     /// The line of `INFO commandstats`.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let Self { failed, rejected, .. } = self;
         let calls = self.calls();
         let micros = self.time.as_micros();
@@ -82,7 +82,7 @@ impl CommandTotals {
     }
 
     /// The line of `INFO latencystats`. None: there was no call.
-    pub fn percentiles(&self) -> Option<String> {
+    pub(crate) fn percentiles(&self) -> Option<String> {
         let micros = |quantile| Some(latencies::quantile(&self.latencies, quantile)?.as_secs_f64() * 1e6);
         Some(format!("p50={:.3},p99={:.3},p99.9={:.3}", micros(0.5)?, micros(0.99)?, micros(0.999)?))
     }

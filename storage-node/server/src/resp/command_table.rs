@@ -11,7 +11,7 @@ use super::subscriptions::SubscriptionKind::{self, Channel, Pattern, Shard};
 
 /// A command, by who executes it.
 #[derive(Debug, Clone, Copy)]
-pub enum CommandEntry {
+pub(crate) enum CommandEntry {
     /// The leader of the partition of its keys. It can be batched with others, and be part of a transaction.
     Keys(&'static Command),
     /// The connection, after all previous commands.
@@ -20,7 +20,7 @@ pub enum CommandEntry {
 
 /// A command that the connection executes itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConnectionCommand {
+pub(crate) enum ConnectionCommand {
     Acl,
     Auth,
     Client,
@@ -144,14 +144,14 @@ const COMMANDS: &[Spec<ConnectionCommand>] = &[
 static BY_NAME: LazyLock<Index<ConnectionCommand>> = LazyLock::new(|| Index::new(COMMANDS.iter()));
 
 impl CommandEntry {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Keys(command) => command.name,
             Self::Connection(command) => command.name,
         }
     }
 
-    pub fn spec(self) -> Spec {
+    pub(crate) fn spec(self) -> Spec {
         match self {
             Self::Keys(command) => command.declaration(),
             Self::Connection(command) => command.declaration(),
@@ -159,7 +159,7 @@ impl CommandEntry {
     }
 
     /// The command, if the connection executes it.
-    pub fn on_connection(self) -> Option<ConnectionCommand> {
+    pub(crate) fn on_connection(self) -> Option<ConnectionCommand> {
         match self {
             Self::Keys(_) => None,
             Self::Connection(command) => Some(command.handler),
@@ -169,7 +169,7 @@ impl CommandEntry {
 
 impl ConnectionCommand {
     /// Whether a few bytes of it can ask for a long description of the node or the cluster.
-    pub fn is_report(self) -> bool {
+    pub(crate) fn is_report(self) -> bool {
         matches!(
             self,
             Self::Cluster | Self::Command | Self::Config | Self::Info | Self::Latency | Self::SlowLog
@@ -177,22 +177,22 @@ impl ConnectionCommand {
     }
 
     /// Whether a client can use it before it has authenticated.
-    pub fn is_allowed_without_access(self) -> bool {
+    pub(crate) fn is_allowed_without_access(self) -> bool {
         matches!(self, C::Auth | C::Hello | C::Quit | C::Reset)
     }
 
     /// Whether a RESP2 client can use it while it has subscriptions.
-    pub fn is_allowed_with_subscriptions(self) -> bool {
+    pub(crate) fn is_allowed_with_subscriptions(self) -> bool {
         matches!(self, C::Subscribe(_) | C::Unsubscribe(_) | C::Ping | C::Quit | C::Reset)
     }
 
     /// Whether it is executed at once inside MULTI.
-    pub fn is_never_queued(self) -> bool {
+    pub(crate) fn is_never_queued(self) -> bool {
         matches!(self, C::Exec | C::Discard | C::Multi | C::Watch | C::Quit | C::Reset)
     }
 
     /// Whether a transaction may contain it. It then runs after the commands on keys.
-    pub fn may_be_queued(self) -> bool {
+    pub(crate) fn may_be_queued(self) -> bool {
         let is_on_table =
             matches!(self, C::DbSize | C::FlushAll | C::FlushDb | C::Keys | C::RandomKey | C::Scan);
         !is_on_table && !matches!(self, C::Auth | C::Hello | C::Select | C::Subscribe(_) | C::Unsubscribe(_))
@@ -201,7 +201,7 @@ impl ConnectionCommand {
 
 /// Finds a command by its name, ignoring case. The interpreter has some of the connection's commands too, for
 /// scripts.
-pub fn find(name: &Bytes) -> Option<CommandEntry> {
+pub(crate) fn find(name: &Bytes) -> Option<CommandEntry> {
     match redis_commands::find(name) {
         Some(command) if command.keys != Keys::None => Some(CommandEntry::Keys(command)),
         keyless => BY_NAME.find(name).map(CommandEntry::Connection).or(keyless.map(CommandEntry::Keys)),
@@ -209,7 +209,7 @@ pub fn find(name: &Bytes) -> Option<CommandEntry> {
 }
 
 /// All commands, sorted by name.
-pub fn all() -> Vec<Spec> {
+pub(crate) fn all() -> Vec<Spec> {
     let mut all: Vec<Spec> =
         COMMANDS.iter().map(Spec::declaration).chain(redis_commands::all().map(Spec::declaration)).collect();
     all.sort_by_key(|spec| spec.name);

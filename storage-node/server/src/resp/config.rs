@@ -19,7 +19,7 @@ const EVENTS: &str = "notify-keyspace-events";
 /// How often CONFIG SET checks whether this node has received the change.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     match rest(words, 1) {
         [subcommand, ..] if is(subcommand, "GET") => get(server, words).await,
         [_, name, flags] if is(name, EVENTS) => {
@@ -35,7 +35,7 @@ pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, Comm
 }
 
 /// The keyspace notifications that subscribers get.
-pub fn enabled_events(server: &RespServer) -> EventFlags {
+pub(crate) fn enabled_events(server: &RespServer) -> EventFlags {
     server.operations.node().settings.live.get().notify_keyspace_events.unwrap_or_default()
 }
 

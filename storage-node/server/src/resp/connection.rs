@@ -47,7 +47,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves a client until it disconnects, is killed, or `stop` is cancelled. Commands that have
 /// arrived before are still executed, and their replies sent.
-pub async fn serve(
+pub(crate) async fn serve(
     mut server: RespServer,
     stream: Box<dyn Duplex>,
     permit: ConnectionPermit,

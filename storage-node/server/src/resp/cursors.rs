@@ -10,7 +10,7 @@ use state_machine::partition::read::KEY_HASH_BITS;
 const WHOLE_TABLE: u16 = BucketCount::MAX as u16;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// None: all buckets are read together.
     pub bucket: Option<Bucket>,
     /// 0: the first key is next.
@@ -19,7 +19,7 @@ pub struct Cursor {
 
 impl Cursor {
     /// None: the number is invalid.
-    pub fn decode(number: u64) -> Option<Self> {
+    pub(crate) fn decode(number: u64) -> Option<Self> {
         if number == 0 {
             return Some(Self::default());
         }
@@ -28,7 +28,7 @@ impl Cursor {
         Some(Self { bucket: (bucket != WHOLE_TABLE).then_some(Bucket(bucket)), after_hash })
     }
 
-    pub fn encode(self) -> u64 {
+    pub(crate) fn encode(self) -> u64 {
         (u64::from(self.bucket.map_or(WHOLE_TABLE, |bucket| bucket.0)) + 1) << KEY_HASH_BITS | self.after_hash
     }
 }

@@ -8,24 +8,24 @@ use super::command_batch::OPERATION_TIMEOUT;
 use super::{DEFAULT_TABLE, RespServer};
 
 /// The table for a name in SELECT, or in the channel of a notification.
-pub fn table_of(name: &str) -> &str {
+pub(crate) fn table_of(name: &str) -> &str {
     if name == "0" { DEFAULT_TABLE } else { name }
 }
 
 /// The reverse of [`table_of`].
-pub fn name_of(table: &str) -> &str {
+pub(crate) fn name_of(table: &str) -> &str {
     if table == DEFAULT_TABLE { "0" } else { table }
 }
 
 /// The databases in the map of this node, in the order of their numbers. Cluster mode has only the first.
-pub fn existing(server: &RespServer) -> Vec<Table> {
+pub(crate) fn existing(server: &RespServer) -> Vec<Table> {
     let Ok(member) = server.operations.member() else { return Vec::new() };
     let numbers = 0..if server.redirects() { 1 } else { TableName::DATABASES };
     numbers.filter_map(|number| member.router.find_table(table_of(&number.to_string())).ok()).collect()
 }
 
 /// Returns when this node knows the table. Creates a missing database, if the caller may read or write it.
-pub async fn find_or_create(server: &RespServer, name: &str) -> Result<(), Failure> {
+pub(crate) async fn find_or_create(server: &RespServer, name: &str) -> Result<(), Failure> {
     let operations = &server.operations;
     let member = server.operations.member()?;
     let context = operations.context(OPERATION_TIMEOUT);

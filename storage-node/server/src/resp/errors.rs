@@ -14,7 +14,7 @@ const CROSS_SLOT_REMEDIES: &str =
 
 /// Why a command did not succeed.
 #[derive(Debug)]
-pub enum CommandError {
+pub(crate) enum CommandError {
     /// The client gets this error, and the connection continues.
     Reply(Reply),
     /// Nothing was done. The command must run again, or the connection must close.
@@ -25,17 +25,17 @@ pub enum CommandError {
 
 impl CommandError {
     /// An error with the code `ERR`.
-    pub fn new(message: impl AsRef<str>) -> Self {
+    pub(crate) fn new(message: impl AsRef<str>) -> Self {
         Self::Reply(Reply::err(message.as_ref()))
     }
 
     /// An error whose first word is its code.
-    pub fn with_code(message: String) -> Self {
+    pub(crate) fn with_code(message: String) -> Self {
         Self::Reply(Reply::Error(message))
     }
 
     /// The reply, or the failure that closes the connection.
-    pub fn into_reply(self) -> Result<Reply, Box<Failure>> {
+    pub(crate) fn into_reply(self) -> Result<Reply, Box<Failure>> {
         match self {
             Self::Reply(reply) => Ok(reply),
             Self::Transient(failure) | Self::Close(failure) => Err(failure),
@@ -44,7 +44,7 @@ impl CommandError {
 
     /// Turns any error into a reply if a simulation has disabled the rule.
     #[must_use]
-    pub fn under_rule(self, rule: Rule) -> Self {
+    pub(crate) fn under_rule(self, rule: Rule) -> Self {
         match self {
             Self::Transient(failure) | Self::Close(failure) if !simulation::is_enabled(rule) => {
                 Self::new(failure.message)
@@ -81,6 +81,6 @@ impl From<redis_commands::Error> for CommandError {
 
 /// The error for an atomic command whose keys are in different slots, in cluster mode. No option of the
 /// table helps there.
-pub fn cross_slot() -> Reply {
+pub(crate) fn cross_slot() -> Reply {
     Reply::Error(CROSS_SLOT.to_owned())
 }

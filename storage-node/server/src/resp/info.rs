@@ -35,7 +35,7 @@ const SECTIONS: [&str; 10] = [
 ];
 
 /// INFO [section …]
-pub async fn info(server: &RespServer, words: &[Bytes]) -> Reply {
+pub(crate) async fn info(server: &RespServer, words: &[Bytes]) -> Reply {
     let names = rest(words, 1);
     let has = |wanted| names.iter().any(|name| is(name, wanted));
     let has_all = has("all") || has("everything");

@@ -26,7 +26,7 @@ const REUSE_FACTOR: u32 = 20;
 
 /// By table, and by whether only the partitions count that this node leads.
 #[derive(Default)]
-pub struct KeyCounts(Mutex<BTreeMap<(TableId, bool), watch::Sender<CountState>>>);
+pub(crate) struct KeyCounts(Mutex<BTreeMap<(TableId, bool), watch::Sender<CountState>>>);
 
 #[derive(Default)]
 struct CountState {
@@ -38,7 +38,12 @@ struct CountState {
 
 impl KeyCounts {
     /// Counts a table, without a check of rights. At the deadline, it returns the previous count.
-    pub async fn of(&self, server: &RespServer, table: &Table, deadline: Instant) -> Option<ItemCount> {
+    pub(crate) async fn of(
+        &self,
+        server: &RespServer,
+        table: &Table,
+        deadline: Instant,
+    ) -> Option<ItemCount> {
         let router = Arc::clone(&server.operations.member().ok()?.router);
         let only_led_here = server.redirects();
         let state = {

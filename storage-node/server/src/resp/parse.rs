@@ -124,7 +124,7 @@ impl Parser {
     }
 
     /// The announced length of the part that is incomplete.
-    pub fn awaited_bytes(&self) -> usize {
+    pub(crate) fn awaited_bytes(&self) -> usize {
         self.length.unwrap_or(0)
     }
 

@@ -11,17 +11,17 @@ use router::whole_table::FromKey;
 use runtime::seams::random;
 
 /// A call chooses from this many keys.
-pub const SAMPLE_KEYS: u64 = 64;
+pub(crate) const SAMPLE_KEYS: u64 = 64;
 /// With more tables, all begin at their first key again.
 const MAX_TABLES: usize = 256;
 
 /// The position after the previous result, in each table that is larger than a sample.
 #[derive(Debug, Default)]
-pub struct RandomKeys(Mutex<HashMap<TableId, FromKey>>);
+pub(crate) struct RandomKeys(Mutex<HashMap<TableId, FromKey>>);
 
 impl RandomKeys {
     /// Chooses a key. `read_sample` returns the next keys from a position on. None: there are no keys.
-    pub async fn choose<F: Future<Output = Result<ScanPage, Failure>>>(
+    pub(crate) async fn choose<F: Future<Output = Result<ScanPage, Failure>>>(
         &self,
         table: TableId,
         read_sample: impl Fn(FromKey) -> F,
@@ -50,7 +50,7 @@ impl RandomKeys {
     }
 }
 
-pub fn random_index(length: usize) -> usize {
+pub(crate) fn random_index(length: usize) -> usize {
     random::between(0, length.saturating_sub(1) as u64) as usize
 }
 

@@ -19,7 +19,7 @@ use crate::connections::{Duplex, MemoryLimitReached, write_or_flush};
 /// Replies are sent when the buffer has this many bytes.
 const FLUSH_THRESHOLD_BYTES: usize = 256 << 10;
 /// The size of a read.
-pub const READ_BUFFER_BYTES: usize = 16 << 10;
+pub(crate) const READ_BUFFER_BYTES: usize = 16 << 10;
 /// The most input that is read while the client has not read its replies.
 const MAX_READ_AHEAD_BYTES: usize = 8 << 20;
 /// A client that has closed only its side, as `nc -N` does, cannot be told from one that has left. So a command
@@ -29,7 +29,7 @@ const HALF_CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_REPLY_DELAY: Duration = Duration::from_millis(100);
 
 /// A buffered writer of replies to a client.
-pub struct ReplyWriter<'a> {
+pub(crate) struct ReplyWriter<'a> {
     /// Encoded replies that were not sent yet.
     pub bytes: &'a mut BytesMut,
     client: ReplyTarget<'a>,
@@ -38,7 +38,7 @@ pub struct ReplyWriter<'a> {
 }
 
 /// The connection that replies are sent to.
-pub struct ReplyTarget<'a> {
+pub(crate) struct ReplyTarget<'a> {
     pub stream: &'a mut Box<dyn Duplex>,
     /// Accounts for the memory of the connection.
     pub reservation: &'a mut MemoryReservation,
@@ -52,7 +52,7 @@ pub struct ReplyTarget<'a> {
 
 /// Why a connection runs no further command.
 #[derive(Debug)]
-pub enum ConnectionError {
+pub(crate) enum ConnectionError {
     /// The stream failed.
     Broken,
     /// The node's connections exceed their memory limit.
@@ -81,36 +81,39 @@ impl From<std::io::Error> for ConnectionError {
 
 impl<'a> ReplyWriter<'a> {
     /// A writer that sends replies to a client.
-    pub fn new(bytes: &'a mut BytesMut, client: ReplyTarget<'a>) -> Self {
+    pub(crate) fn new(bytes: &'a mut BytesMut, client: ReplyTarget<'a>) -> Self {
         Self { bytes, client, send_at: None }
     }
 
     /// Sends the buffered replies if there are many. `waiting` is the size of results that will
     /// still become replies.
-    pub async fn flush_if_large(&mut self, waiting: usize) -> Result<(), ConnectionError> {
+    pub(crate) async fn flush_if_large(&mut self, waiting: usize) -> Result<(), ConnectionError> {
         if self.bytes.len() >= FLUSH_THRESHOLD_BYTES { self.flush(waiting).await } else { Ok(()) }
     }
 
     /// Reserves memory for results that will become replies.
-    pub fn hold(&mut self, waiting: usize) -> Result<(), MemoryLimitReached> {
+    pub(crate) fn hold(&mut self, waiting: usize) -> Result<(), MemoryLimitReached> {
         self.client.hold(self.bytes.len() + waiting)
     }
 
     /// Runs a command, and prevents its further attempts once the client has left.
-    pub fn run_command<F: Future + Unpin>(&mut self, command: F) -> impl Future<Output = F::Output> {
+    pub(crate) fn run_command<F: Future + Unpin>(&mut self, command: F) -> impl Future<Output = F::Output> {
         self.client.presence.set_left(false);
         self.watch_client(command, Some(HALF_CLOSE_TIMEOUT))
     }
 
     /// The same for a blocking command, which would pop an element that is pushed after the client has left.
-    pub fn run_blocking_command<F: Future + Unpin>(&mut self, command: F) -> impl Future<Output = F::Output> {
+    pub(crate) fn run_blocking_command<F: Future + Unpin>(
+        &mut self,
+        command: F,
+    ) -> impl Future<Output = F::Output> {
         let has_left = self.has_client_left();
         self.client.presence.set_left(has_left);
         self.watch_client(command, None)
     }
 
     /// Whether the client has closed the connection.
-    pub fn has_client_left(&mut self) -> bool {
+    pub(crate) fn has_client_left(&mut self) -> bool {
         tokio::task::unconstrained(self.client.end_of_input(self.bytes.len())).now_or_never().is_some()
     }
 
@@ -149,7 +152,7 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// Sends the buffered replies.
-    pub async fn flush(&mut self, waiting: usize) -> Result<(), ConnectionError> {
+    pub(crate) async fn flush(&mut self, waiting: usize) -> Result<(), ConnectionError> {
         if !self.bytes.is_empty() {
             let replies = self.bytes.len() + waiting;
             self.client.hold(replies)?;
@@ -163,14 +166,14 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// The same if they end with the length of a bulk string. Its text is not copied, and the caller counts it.
-    pub async fn flush_with_bulk(&mut self, text: &[u8]) -> Result<(), ConnectionError> {
+    pub(crate) async fn flush_with_bulk(&mut self, text: &[u8]) -> Result<(), ConnectionError> {
         self.flush(0).await?;
         self.client.send(text, 0).await?;
         Ok(self.client.send(b"\r\n", 0).await?)
     }
 
     /// Records that a command has changed the memory of the session. It counts from the next flush on.
-    pub fn replace_held_bytes(&mut self, before: usize, after: usize) {
+    pub(crate) fn replace_held_bytes(&mut self, before: usize, after: usize) {
         self.client.held_bytes = (self.client.held_bytes + after).saturating_sub(before);
     }
 }

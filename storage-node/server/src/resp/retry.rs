@@ -11,7 +11,7 @@ use super::errors::CommandError;
 use crate::Operations;
 
 /// The connection closes if a command has waited for this long. Its client may then reach a better node.
-pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// No attempt begins with less time left. Its outcome would probably be unknown.
 const MIN_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 /// The jitter does not grow with the attempts, because new commands would then starve those that wait.
@@ -19,18 +19,22 @@ const MIN_JITTER_MS: u64 = 10;
 const MAX_JITTER_MS: u64 = 100;
 
 /// The time that is left for the attempts at one command.
-pub struct Retries {
+pub(crate) struct Retries {
     timeout: Duration,
     deadline: Instant,
 }
 
 impl Retries {
-    pub fn new(timeout: Duration) -> Self {
+    pub(crate) fn new(timeout: Duration) -> Self {
         Self { timeout, deadline: clock::now() + timeout }
     }
 
     /// Waits until the command may run again after this error. Returns the final error if it may not.
-    pub async fn wait(&mut self, operations: &Operations, error: CommandError) -> Result<(), CommandError> {
+    pub(crate) async fn wait(
+        &mut self,
+        operations: &Operations,
+        error: CommandError,
+    ) -> Result<(), CommandError> {
         let CommandError::Transient(failure) = error else { return Err(error) };
         let jitter = Duration::from_millis(random::between(MIN_JITTER_MS, MAX_JITTER_MS));
         let retry_at = clock::now() + failure.retry_delay().unwrap_or_default().min(self.timeout) + jitter;
@@ -47,7 +51,7 @@ impl Retries {
 }
 
 /// Repeats a request while it has transient failures. `attempt` gets the deadline.
-pub async fn retry<T, F: Future<Output = Result<T, Failure>>>(
+pub(crate) async fn retry<T, F: Future<Output = Result<T, Failure>>>(
     operations: &Operations,
     timeout: Duration,
     mut attempt: impl FnMut(Instant) -> F,

@@ -16,7 +16,7 @@ const MAX_DIGESTS: usize = 1000;
 const MAX_PARALLEL_LOOKUPS: usize = 32;
 
 /// SCRIPT LOAD, EXISTS, FLUSH and KILL
-pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     let operations = &server.operations;
     let member = operations.member()?;
     let scripts = member.router.scripts();

@@ -20,7 +20,7 @@ use super::{REDIS_VERSION, RespServer};
 const MAX_COMMAND_NAMES: usize = 1_000;
 
 /// PING [message]
-pub fn ping(words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) fn ping(words: &[Bytes]) -> Result<Reply, CommandError> {
     match words {
         [_] => Ok(Reply::Status("PONG")),
         [_, message] => Ok(Reply::Bulk(message.clone())),
@@ -29,13 +29,13 @@ pub fn ping(words: &[Bytes]) -> Result<Reply, CommandError> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "TIME returns the wall clock of this machine")]
-pub fn time() -> Reply {
+pub(crate) fn time() -> Reply {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let text = |number: u64| Reply::bulk(number.to_string());
     Reply::Array(vec![text(now.as_secs()), text(now.subsec_micros().into())])
 }
 
-pub fn hello(version: u8, id: u64, cluster: bool) -> Reply {
+pub(crate) fn hello(version: u8, id: u64, cluster: bool) -> Reply {
     let pair = |name: &'static str, value: Reply| (Reply::bulk(name), value);
     Reply::Map(vec![
         pair("server", Reply::bulk("redis")),
@@ -49,7 +49,7 @@ pub fn hello(version: u8, id: u64, cluster: bool) -> Reply {
 }
 
 /// Checks the name that a client gives its connection.
-pub fn client_name(name: &[u8]) -> Result<String, CommandError> {
+pub(crate) fn client_name(name: &[u8]) -> Result<String, CommandError> {
     let plain = name.iter().all(|byte| (b'!'..=b'~').contains(byte));
     match std::str::from_utf8(name) {
         Ok(name) if plain && name.len() <= 256 => Ok(name.to_owned()),
@@ -58,7 +58,11 @@ pub fn client_name(name: &[u8]) -> Result<String, CommandError> {
 }
 
 /// CLIENT, except the subcommands that change the session.
-pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn client(
+    server: &RespServer,
+    own: &Arc<Client>,
+    words: &[Bytes],
+) -> Result<Reply, CommandError> {
     let subcommand = word(words, 1);
     match () {
         () if is(subcommand, "ID") => Ok(Reply::Integer(i64::try_from(own.id).unwrap_or(i64::MAX))),
@@ -138,7 +142,7 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Com
 
 /// WAIT replicas timeout. Returns at once with the other replicas of a quorum: an acknowledged
 /// write is already on them, and acknowledgements of further replicas are not counted.
-pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     integer(word(words, 1))?;
     if integer(word(words, 2))? < 0 {
         return Err(CommandError::new("timeout is negative"));
@@ -150,7 +154,7 @@ pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
 }
 
 /// The reply to HELP, for a command whose subcommands are declared.
-pub fn help(spec: &Spec, words: &[Bytes]) -> Option<Reply> {
+pub(crate) fn help(spec: &Spec, words: &[Bytes]) -> Option<Reply> {
     if spec.subcommands.is_empty() || words.len() != 2 || !is(word(words, 1), "HELP") {
         return None;
     }
@@ -160,7 +164,7 @@ pub fn help(spec: &Spec, words: &[Bytes]) -> Option<Reply> {
 }
 
 /// COMMAND and its subcommands. Without DOCS, redis-cli uses its own help.
-pub fn command(words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) fn command(words: &[Bytes]) -> Result<Reply, CommandError> {
     let subcommand = word(words, 1);
     let arguments = words.get(2..).unwrap_or_default();
     let find = |name| command_table::find(name).map(CommandEntry::spec);

@@ -43,7 +43,7 @@ mod transaction_commands;
 
 /// The replies that a client receives, as set by CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplyMode {
+pub(crate) enum ReplyMode {
     /// All replies.
     On,
     /// No replies.
@@ -53,7 +53,7 @@ pub enum ReplyMode {
 }
 
 /// The state of a connection.
-pub struct Session {
+pub(crate) struct Session {
     /// The server that accepted the connection.
     pub server: RespServer,
     registration: Registration,
@@ -80,7 +80,7 @@ pub struct Session {
 
 impl Session {
     /// The session of a new connection.
-    pub fn new(
+    pub(crate) fn new(
         server: RespServer,
         registration: Registration,
         memory: ConnectionMemory,
@@ -109,17 +109,17 @@ impl Session {
     }
 
     /// Whether the connection must be closed.
-    pub fn is_closing(&self) -> bool {
+    pub(crate) fn is_closing(&self) -> bool {
         self.closing
     }
 
     /// The selected table.
-    pub fn table(&self) -> &str {
+    pub(crate) fn table(&self) -> &str {
         &self.table
     }
 
     /// The memory of queued commands, watched keys and subscriptions.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let watched: usize =
             self.watched.iter().map(|watched| watched.key.len() + size_of::<WatchedKey>()).sum();
         let tracking = self.tracking.as_deref().map_or(0, Tracking::held_bytes);
@@ -130,7 +130,11 @@ impl Session {
     }
 
     /// Executes a request, or adds it to the current batch.
-    pub async fn handle(&mut self, words: Request, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
+    pub(crate) async fn handle(
+        &mut self,
+        words: Request,
+        out: &mut ReplyWriter<'_>,
+    ) -> Result<(), ConnectionError> {
         let found = words.first().and_then(command_table::find);
         self.record_command(found);
         let verb = found.and_then(CommandEntry::on_connection);
@@ -413,7 +417,7 @@ impl Session {
     }
 
     /// Returns to the state of a new connection.
-    pub fn reset(&mut self) -> Reply {
+    pub(crate) fn reset(&mut self) -> Reply {
         self.queue = None;
         self.forget_watched();
         self.forget_subscriptions();

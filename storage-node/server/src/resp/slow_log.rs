@@ -15,7 +15,7 @@ use super::errors::CommandError;
 const DEFAULT_ENTRIES: usize = 10;
 
 /// SLOWLOG GET [count], LEN and RESET
-pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     if is(word(words, 1), "RESET") {
         server.operations.admit(Action::Administer)?;
         let member = server.operations.member()?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use futures::future::OptionFuture;
 use instance::Node;
-pub use internal::SubscriptionKind;
+pub(crate) use internal::SubscriptionKind;
 use pub_sub::{Message, MessageWatch, Subscriber, TooManyPatterns};
 use redis_commands::glob::Pattern;
 use redis_commands::reply::{Reply, Version};
@@ -24,9 +24,9 @@ use self::notifier::Notifier;
 use self::queue::{MessageQueue, Push, QueuedPush};
 use super::tracking;
 
-pub mod notifications;
-pub mod notifier;
-pub mod queue;
+pub(crate) mod notifications;
+pub(crate) mod notifier;
+pub(crate) mod queue;
 mod table_watch;
 
 /// The approximate memory of a subscription without its name, in the connection and in the node.
@@ -40,7 +40,7 @@ const MAX_COPIED_PAYLOAD_BYTES: usize = 16 << 10;
 
 /// The subscriptions of a connection.
 #[derive(Default)]
-pub struct Subscriptions {
+pub(crate) struct Subscriptions {
     /// `None` without subscriptions.
     active: Option<ActiveSubscriptions>,
     /// For those that also get keyspace notifications.
@@ -57,17 +57,17 @@ struct ActiveSubscriptions {
 }
 
 /// The payload of the last encoded message. It must be sent next, followed by a line break.
-pub struct SharedPayload {
+pub(crate) struct SharedPayload {
     pub bytes: Bytes,
     _claim: Option<Claim>,
 }
 
 /// The caller may no longer read a subscribed channel, or may have missed a message.
-pub struct SubscriptionLost;
+pub(crate) struct SubscriptionLost;
 
 impl Subscriptions {
     /// Prepares for the first subscription of the connection with this id.
-    pub fn start(
+    pub(crate) fn start(
         &mut self,
         node: &Node,
         id: u64,
@@ -83,58 +83,62 @@ impl Subscriptions {
     }
 
     /// The table of the channels. `None` without subscriptions.
-    pub fn table(&self) -> Option<&Arc<str>> {
+    pub(crate) fn table(&self) -> Option<&Arc<str>> {
         self.active.as_ref().map(|active| active.subscriber.table())
     }
 
     /// The numbers of channels, patterns and shard channels.
-    pub fn counts(&self) -> [usize; 3] {
+    pub(crate) fn counts(&self) -> [usize; 3] {
         [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::Shard]
             .map(|kind| self.active.as_ref().map_or(0, |active| active.subscriber.names(kind).len()))
     }
 
     /// The memory of the subscriptions. The queue and the watches reserve their own.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
     /// All subscriptions of one kind.
-    pub fn names(&self, kind: SubscriptionKind) -> Vec<Bytes> {
+    pub(crate) fn names(&self, kind: SubscriptionKind) -> Vec<Bytes> {
         self.active.iter().flat_map(|active| active.subscriber.names(kind)).cloned().collect()
     }
 
     /// See [`Subscriber::admit_patterns`].
-    pub fn admit_patterns(&mut self, caller: &Caller, patterns: &[Pattern]) -> Result<(), TooManyPatterns> {
+    pub(crate) fn admit_patterns(
+        &mut self,
+        caller: &Caller,
+        patterns: &[Pattern],
+    ) -> Result<(), TooManyPatterns> {
         let Some(active) = self.active.as_mut().filter(|_| !patterns.is_empty()) else { return Ok(()) };
         active.subscriber.admit_patterns(caller.user_name(), patterns)
     }
 
     /// Subscribes to published messages, after [`Self::start`].
-    pub fn add(&mut self, kind: SubscriptionKind, name: &Bytes) {
+    pub(crate) fn add(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.active.as_mut().is_some_and(|active| active.subscriber.add(kind, name.clone())) {
             self.held_bytes += name.len() + subscription_bytes(kind);
         }
     }
 
     /// Unsubscribes from published messages.
-    pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) {
+    pub(crate) fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.active.as_mut().is_some_and(|active| active.subscriber.remove(kind, name)) {
             self.held_bytes -= name.len() + subscription_bytes(kind);
         }
     }
 
     /// Whether a message may be missing. The connection must close then.
-    pub fn has_gap(&self) -> bool {
+    pub(crate) fn has_gap(&self) -> bool {
         self.active.as_ref().is_some_and(|active| active.message_watch.has_ended())
     }
 
     /// The published messages that were not sent yet.
-    pub fn queue(&self) -> Option<&MessageQueue> {
+    pub(crate) fn queue(&self) -> Option<&MessageQueue> {
         self.active.as_ref().map(|active| &*active.queue)
     }
 
     /// Waits for messages and keyspace notifications, and encodes them, up to a size limit. Cancel safe.
-    pub async fn receive(
+    pub(crate) async fn receive(
         &mut self,
         caller: &Caller,
         version: Version,
@@ -205,13 +209,13 @@ impl ActiveSubscriptions {
 }
 
 /// The approximate memory of a subscription without its name.
-pub fn subscription_bytes(kind: SubscriptionKind) -> usize {
+pub(crate) fn subscription_bytes(kind: SubscriptionKind) -> usize {
     if kind == SubscriptionKind::Pattern { PATTERN_SUBSCRIPTION_BYTES } else { SUBSCRIPTION_BYTES }
 }
 
 /// Whether a subscription needs the right to read the key with its name. For a pattern, each message is
 /// checked instead. For keyspace notifications and invalidations, their keys are checked.
-pub fn needs_read_right(kind: SubscriptionKind, name: &Bytes) -> bool {
+pub(crate) fn needs_read_right(kind: SubscriptionKind, name: &Bytes) -> bool {
     kind != SubscriptionKind::Pattern && !gets_notifications(kind, name) && name != tracking::CHANNEL
 }
 

@@ -37,7 +37,7 @@ const MAX_SCAN_BUCKETS: u16 = 16;
 const MAX_KEYS_REPLY_BYTES: usize = 64 << 20;
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
-pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     let bad_cursor = || Reply::err("invalid cursor");
     let cursor: u64 =
         std::str::from_utf8(word(words, 1)).ok().and_then(|text| text.parse().ok()).ok_or_else(bad_cursor)?;
@@ -154,7 +154,7 @@ fn is_served_here(server: &RespServer, table: &str, bucket: Bucket) -> Result<bo
 
 /// KEYS pattern. In cluster mode each node returns only the keys that it leads, and clients combine
 /// the replies.
-pub async fn keys(
+pub(crate) async fn keys(
     server: &RespServer,
     table: &str,
     words: &[Bytes],
@@ -212,7 +212,7 @@ fn retain_served_here(server: &RespServer, table: &str, keys: &mut Vec<Bytes>) -
 }
 
 /// RANDOMKEY. See [`super::random_keys`].
-pub async fn random_key(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
+pub(crate) async fn random_key(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
     choose_random_key(server, table).await.map_err(CommandError::from)
 }
 
@@ -233,7 +233,7 @@ async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Fa
 }
 
 /// DBSIZE: the number of items in the table; in cluster mode, of those that this node leads.
-pub async fn count(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
+pub(crate) async fn count(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
     // A count of many gibibytes takes minutes. It may last as long as its read snapshot.
     let context = server.operations.context(MAX_SNAPSHOT_TTL);
     let count = async {
@@ -245,7 +245,7 @@ pub async fn count(server: &RespServer, table: &str) -> Result<Reply, CommandErr
 }
 
 /// FLUSHDB [ASYNC|SYNC]
-pub async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     check_flush_option(words)?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     server.operations.member()?.router.clear(&context, table).await?;
@@ -253,7 +253,7 @@ pub async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<
 }
 
 /// FLUSHALL [ASYNC|SYNC]: clears the databases 0 to 15, if the caller may clear all that exist.
-pub async fn clear_databases(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub(crate) async fn clear_databases(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     check_flush_option(words)?;
     server.operations.admit(Action::Inspect)?;
     let router = &server.operations.member()?.router;
@@ -280,7 +280,7 @@ fn check_flush_option(words: &[Bytes]) -> Result<(), Error> {
 }
 
 /// The number of keys in a slot.
-pub async fn count_of_slot(server: &RespServer, table: &str, slot: Slot) -> Result<u64, Failure> {
+pub(crate) async fn count_of_slot(server: &RespServer, table: &str, slot: Slot) -> Result<u64, Failure> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let read = member.router.admit_read(&context, table, &[]).await?;

@@ -30,11 +30,11 @@ use state_machine::access::AccessPolicy;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub use self::invalidations::Invalidation;
+pub(crate) use self::invalidations::Invalidation;
 use self::invalidations::Invalidations;
 use self::memory::EvictableMemory;
-pub use self::options::{Mode, Options};
-pub use self::table::TrackedTable;
+pub(crate) use self::options::{Mode, Options};
+pub(crate) use self::table::TrackedTable;
 use super::RespServer;
 use super::clients::Client;
 use super::command_batch::OPERATION_TIMEOUT;
@@ -47,10 +47,10 @@ mod options;
 mod table;
 
 /// The channel on which a connection with RESP2 gets invalidations.
-pub const CHANNEL: &str = "__redis__:invalidate";
+pub(crate) const CHANNEL: &str = "__redis__:invalidate";
 
 /// The tracking of one connection.
-pub struct Tracking {
+pub(crate) struct Tracking {
     pub options: Options,
     /// The other connection that gets the invalidations.
     pub redirect: Option<Arc<Client>>,
@@ -76,10 +76,10 @@ struct JoinedTable {
 }
 
 /// The client may miss an invalidation. It drops its cache when its connection closes.
-pub struct TrackingLost;
+pub(crate) struct TrackingLost;
 
 impl Tracking {
-    pub fn new(id: u64, server: RespServer, client: &ClientConnection, options: Options) -> Self {
+    pub(crate) fn new(id: u64, server: RespServer, client: &ClientConnection, options: Options) -> Self {
         let memory = EvictableMemory::new(server.shared.connections.pool(), client.holder());
         Self {
             options,
@@ -96,14 +96,14 @@ impl Tracking {
     }
 
     /// Continues with the rights of another caller.
-    pub fn set_server(&mut self, server: RespServer) {
+    pub(crate) fn set_server(&mut self, server: RespServer) {
         self.server = server;
         self.check_rights();
     }
 
     /// Prepares for a table that is selected, so that the first read need not wait: locks of rueidis allow it 20 ms.
     /// Only a broadcast depends on this. Libraries enable it before their SELECT, so `default` need not exist.
-    pub async fn select(&self, table: &str) -> Result<(), Failure> {
+    pub(crate) async fn select(&self, table: &str) -> Result<(), Failure> {
         if !self.must_join(table) {
             return Ok(());
         }
@@ -118,17 +118,17 @@ impl Tracking {
     }
 
     /// Whether the next commands on a table must wait for [`Self::join`].
-    pub fn must_join(&self, table: &str) -> bool {
+    pub(crate) fn must_join(&self, table: &str) -> bool {
         self.tracks_reads() && !self.has_joined(table) && self.server.permits(Action::ReadTable(table))
     }
 
     /// Whether responses for a table must have the keys that their commands have used.
-    pub fn needs_accesses(&self, table: &str) -> bool {
+    pub(crate) fn needs_accesses(&self, table: &str) -> bool {
         self.options.mode != Mode::Broadcast && self.has_joined(table)
     }
 
     /// Joins the watch of a table.
-    pub async fn join(&self, table: &str) -> Result<(), Failure> {
+    pub(crate) async fn join(&self, table: &str) -> Result<(), Failure> {
         self.require_prefixes(table, &self.options)?;
         let member = self.server.operations.member()?;
         let context = self.server.operations.context(OPERATION_TIMEOUT);
@@ -149,7 +149,7 @@ impl Tracking {
     }
 
     /// Adds the options of a further CLIENT TRACKING ON.
-    pub fn extend(&mut self, options: Options, selected: &str) -> Result<(), CommandError> {
+    pub(crate) fn extend(&mut self, options: Options, selected: &str) -> Result<(), CommandError> {
         // The prefixes apply to all tables that the connection has joined.
         let tables = self.tables.lock();
         for table in tables.keys().map(String::as_str).chain([selected]) {
@@ -162,7 +162,7 @@ impl Tracking {
     }
 
     /// Tracks the keys that commands have read. Their own writes invalidate at once.
-    pub fn record(&self, table: &str, accesses: &[KeyAccess]) {
+    pub(crate) fn record(&self, table: &str, accesses: &[KeyAccess]) {
         let Some(watch) = self.tables.lock().get(table).map(|joined| Arc::clone(&joined.watch)) else {
             return;
         };
@@ -180,7 +180,7 @@ impl Tracking {
     }
 
     /// Waits until [`Self::take`] may have a result. Cancel safe.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let watches: Vec<_> = self.tables.lock().values().map(|joined| Arc::clone(&joined.watch)).collect();
         let mut policy = self.policy.lock().clone();
         let mut waits = vec![
@@ -194,7 +194,7 @@ impl Tracking {
     }
 
     /// The invalidations that are due.
-    pub fn take(&self) -> Result<Vec<Invalidation>, TrackingLost> {
+    pub(crate) fn take(&self) -> Result<Vec<Invalidation>, TrackingLost> {
         let due = self.invalidations.take();
         self.check_changed_rights();
         let is_lost = self.tables.lock().values().any(|joined| joined.watch.has_ended())
@@ -204,7 +204,7 @@ impl Tracking {
     }
 
     /// The flags in the reply to CLIENT TRACKINGINFO.
-    pub fn flags(&self) -> Vec<Reply> {
+    pub(crate) fn flags(&self) -> Vec<Reply> {
         let mode = self.options.mode;
         let flags = [
             ("on", true),
@@ -219,7 +219,7 @@ impl Tracking {
     }
 
     /// The memory of the prefixes, in the options and in each table.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let bytes: usize = self.options.prefixes.iter().map(|prefix| size_of::<Bytes>() + prefix.len()).sum();
         bytes * (1 + self.tables.lock().len())
     }

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::response::{NOT_FOUND, count, found, put_line};
 
 /// `CLUSTER_STATUS`: `OK|n`, then n lines `name|value`.
-pub fn status(status: &StatusResponse) -> Vec<u8> {
+pub(crate) fn status(status: &StatusResponse) -> Vec<u8> {
     let alive = status.nodes.iter().filter(|node| node.alive).count();
     let leader = leader_of(status).map_or_default(|entry| entry.name.clone());
     let lines = [
@@ -29,7 +29,7 @@ pub fn status(status: &StatusResponse) -> Vec<u8> {
 }
 
 /// `CLUSTER_NODES`: `OK|n`, then n lines `name|alive or unreachable|state|gRPC address|text address|id`.
-pub fn nodes(status: &StatusResponse) -> Vec<u8> {
+pub(crate) fn nodes(status: &StatusResponse) -> Vec<u8> {
     let mut out = count(status.nodes.len());
     for NodeStatus { entry, alive, .. } in &status.nodes {
         let entry = entry.clone().unwrap_or_default();
@@ -52,7 +52,7 @@ pub fn nodes(status: &StatusResponse) -> Vec<u8> {
 }
 
 /// `CLUSTER_LEADER`: `OK|name|gRPC address` of the metadata leader.
-pub fn leader(status: &StatusResponse) -> Vec<u8> {
+pub(crate) fn leader(status: &StatusResponse) -> Vec<u8> {
     match leader_of(status) {
         Some(entry) => {
             let grpc = entry.addresses.as_ref().map_or("", |addresses| addresses.grpc.as_str());

@@ -45,7 +45,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The limits of a connection.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// The longest line, decoded.
     pub line_bytes: usize,
     /// The most fields of a line.
@@ -56,7 +56,7 @@ pub struct Limits {
 }
 
 /// A connection and its state.
-pub struct Connection<S, T> {
+pub(crate) struct Connection<S, T> {
     limits: Limits,
     input: ReadHalf<T>,
     output: WriteHalf<T>,
@@ -89,7 +89,7 @@ pub struct Connection<S, T> {
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
     /// Creates the state of an accepted connection.
-    pub fn new(stream: T, permit: ConnectionPermit, limits: Limits, store: S) -> Self {
+    pub(crate) fn new(stream: T, permit: ConnectionPermit, limits: Limits, store: S) -> Self {
         let held = ConnectionMemory::new(permit);
         let (input, output) = tokio::io::split(stream);
         Self {
@@ -118,7 +118,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
 
     /// Serves the connection until the client closes it, violates the protocol or times out, or
     /// until `stop` is cancelled. Lines that have arrived before still get a response.
-    pub async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
         loop {
             self.start_received();
             if self.is_finished() {

@@ -10,13 +10,13 @@ use serde::de::IgnoredAny;
 /// The positions of the decoded bytes that were typed as `\n`, `\r`, `\t` or `\\`, which are also
 /// escapes of JSON. There is one bit for each byte of a line, up to the last such position.
 #[derive(Debug, Default)]
-pub struct JsonEscapes {
+pub(crate) struct JsonEscapes {
     bits: Vec<u8>,
 }
 
 impl JsonEscapes {
     /// Adds the position of a decoded byte.
-    pub fn insert(&mut self, position: usize) {
+    pub(crate) fn insert(&mut self, position: usize) {
         let index = position / 8;
         if index >= self.bits.len() {
             self.bits.resize(index + 1, 0);
@@ -27,12 +27,12 @@ impl JsonEscapes {
     }
 
     /// The memory that the positions take.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.bits.capacity()
     }
 
     /// The indexes of the fields that are valid JSON as they were typed, but not after decoding.
-    pub fn damaged_fields<'a>(&self, fields: impl Iterator<Item = &'a [u8]>) -> Vec<usize> {
+    pub(crate) fn damaged_fields<'a>(&self, fields: impl Iterator<Item = &'a [u8]>) -> Vec<usize> {
         let mut damaged = Vec::new();
         if self.bits.is_empty() {
             return damaged;

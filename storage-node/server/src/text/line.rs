@@ -32,7 +32,7 @@ pub struct Line {
     /// The end of each field in `bytes`.
     pub ends: Vec<usize>,
     /// The indexes of the fields that are valid JSON as they were typed, but not after decoding.
-    pub damaged_json: Vec<usize>,
+    pub(crate) damaged_json: Vec<usize>,
 }
 
 /// Why a line is invalid. The following lines can still be read.
@@ -134,7 +134,7 @@ impl LineReader {
     }
 
     /// Whether the current line is incomplete.
-    pub fn is_incomplete(&self) -> bool {
+    pub(crate) fn is_incomplete(&self) -> bool {
         self.is_incomplete
     }
 
@@ -289,7 +289,7 @@ pub fn escape(field: &[u8], out: &mut Vec<u8>) {
 }
 
 /// The length of a field after [`escape`]: up to four times its own.
-pub fn escaped_len(field: &[u8]) -> usize {
+pub(crate) fn escaped_len(field: &[u8]) -> usize {
     let length = |byte: &u8| match byte {
         b'|' | b'\\' | b'\n' | b'\r' => 2,
         _ if is_plain(*byte) => 1,

@@ -43,10 +43,10 @@ const INITIAL_RESPONSE_ESTIMATE: usize = TARGET_RESPONSE_BYTES;
 
 /// Responses up to this length are sent even if the node's connections exceed their memory limit.
 /// They may be the outcome of a write.
-pub const SHORT_RESPONSE_BYTES: usize = 8 << 10;
+pub(crate) const SHORT_RESPONSE_BYTES: usize = 8 << 10;
 
 /// The running commands of a connection.
-pub struct Pipeline<S> {
+pub(crate) struct Pipeline<S> {
     store: S,
     held: ConnectionMemory,
     running: FuturesOrdered<BoxFuture<'static, FinishedCommand>>,
@@ -72,7 +72,7 @@ struct KeyUse {
 
 /// A command that was received and has not started.
 #[derive(Debug)]
-pub struct PendingCommand {
+pub(crate) struct PendingCommand {
     command: Command,
     /// The memory that its line takes.
     bytes: usize,
@@ -87,14 +87,14 @@ struct FinishedCommand {
 
 /// A response with its memory accounting.
 #[derive(Debug)]
-pub struct Response {
+pub(crate) struct Response {
     bytes: Vec<u8>,
     reservation: MemoryReservation,
 }
 
 impl<S: Store> Pipeline<S> {
     /// Creates a pipeline without commands.
-    pub fn new(store: S, held: ConnectionMemory) -> Self {
+    pub(crate) fn new(store: S, held: ConnectionMemory) -> Self {
         Self {
             store,
             held,
@@ -107,31 +107,36 @@ impl<S: Store> Pipeline<S> {
     }
 
     /// Whether no command is running.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.running.is_empty()
     }
 
     /// Whether a command has had a transient failure or an unknown outcome, so that no other may start.
-    pub fn must_close(&self) -> bool {
+    pub(crate) fn must_close(&self) -> bool {
         self.failures.must_close.load(Ordering::Relaxed)
     }
 
     /// Whether another command may start.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.running.len() < MAX_RUNNING
     }
 
     /// Checks whether the client may use this node.
-    pub fn check_access(&self) -> Result<(), Failure> {
+    pub(crate) fn check_access(&self) -> Result<(), Failure> {
         self.store.check_access()
     }
 
-    pub fn await_turn(&self) -> Option<PendingTurn> {
+    pub(crate) fn await_turn(&self) -> Option<PendingTurn> {
         self.store.await_turn()
     }
 
     /// Creates a pending command. `bytes` is the memory that its line takes.
-    pub fn pending(&self, command: Command, bytes: usize, turn: Option<RequestTurn>) -> PendingCommand {
+    pub(crate) fn pending(
+        &self,
+        command: Command,
+        bytes: usize,
+        turn: Option<RequestTurn>,
+    ) -> PendingCommand {
         let operations = if let Command::Batch(pairs) = &command { pairs.len() } else { 0 };
         let bytes = bytes + operations * OPERATION_BYTES;
         let mut reservation = self.held.empty_reservation();
@@ -140,7 +145,7 @@ impl<S: Store> Pipeline<S> {
     }
 
     /// Starts a command, or returns it if it must wait for earlier commands.
-    pub fn start(&mut self, mut arrived: PendingCommand) -> Result<(), PendingCommand> {
+    pub(crate) fn start(&mut self, mut arrived: PendingCommand) -> Result<(), PendingCommand> {
         // Accounted for before the command starts, because a waiting command takes memory too.
         if arrived.reservation.resize(arrived.bytes).is_err() {
             self.push_response(self.failures.encode(&failure::memory_limit_reached()));
@@ -179,7 +184,7 @@ impl<S: Store> Pipeline<S> {
     }
 
     /// Adds a response after those of the running commands.
-    pub fn push_response(&mut self, bytes: Vec<u8>) {
+    pub(crate) fn push_response(&mut self, bytes: Vec<u8>) {
         let answer = Response { bytes, reservation: self.held.empty_reservation() };
         let finished = FinishedCommand { answer, keys: Vec::new(), writes: false };
         self.running.push_back(std::future::ready(finished).boxed());
@@ -187,7 +192,7 @@ impl<S: Store> Pipeline<S> {
 
     /// Waits for the next response, in command order. Returns `None` if no command is running.
     /// Cancel safe: no response is lost if the future is dropped.
-    pub async fn next(&mut self) -> Option<Response> {
+    pub(crate) async fn next(&mut self) -> Option<Response> {
         let FinishedCommand { answer, keys, writes } = self.running.next().await?;
         for key in keys {
             let Some(used) = self.keys_in_use.get_mut(&key) else { continue };
@@ -276,7 +281,7 @@ impl<S: Store> Pipeline<S> {
 impl Response {
     /// Returns the encoded response and releases its memory accounting. The caller must account for
     /// it.
-    pub fn into_bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         drop(self.reservation);
         self.bytes
     }

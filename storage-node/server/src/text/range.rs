@@ -11,12 +11,12 @@ use super::store::Store;
 use crate::connection_memory::MemoryReservation;
 
 /// The most items in a response.
-pub const MAX_ITEMS: usize = 100_000;
+pub(crate) const MAX_ITEMS: usize = 100_000;
 /// The most encoded bytes in a response. A single item may exceed it.
-pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// Reads a range. `reservation` accounts for the memory of the response.
-pub async fn range<S: Store>(
+pub(crate) async fn range<S: Store>(
     store: &S,
     first: Bytes,
     end: Bytes,

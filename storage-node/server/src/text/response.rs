@@ -6,7 +6,7 @@ use super::line::{escape, escaped_len};
 
 /// The codes of the errors that this protocol finds itself. Those of operations are in the table of errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Code {
+pub(crate) enum Code {
     /// The line is not a valid command.
     BadRequest,
     /// The line contains an unescaped control character. The connection is closed.
@@ -25,7 +25,7 @@ pub enum Code {
 
 impl Code {
     /// The code as it is sent.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::BadRequest => "BAD_REQUEST",
             Self::BadBytes => "BAD_BYTES",
@@ -39,17 +39,17 @@ impl Code {
 }
 
 /// `OK`
-pub const OK: &[u8] = b"OK\n";
+pub(crate) const OK: &[u8] = b"OK\n";
 /// `PONG`
-pub const PONG: &[u8] = b"PONG\n";
+pub(crate) const PONG: &[u8] = b"PONG\n";
 /// `NOT_FOUND`
-pub const NOT_FOUND: &[u8] = b"NOT_FOUND\n";
+pub(crate) const NOT_FOUND: &[u8] = b"NOT_FOUND\n";
 /// The response to a connection over the limit.
-pub const TOO_MANY_CONNECTIONS: &[u8] =
+pub(crate) const TOO_MANY_CONNECTIONS: &[u8] =
     b"ERROR|BUSY|the node has reached its connection limit: connect to another node or try again later\n";
 
 /// `OK|field|field…`
-pub fn found<const N: usize>(fields: [&[u8]; N]) -> Vec<u8> {
+pub(crate) fn found<const N: usize>(fields: [&[u8]; N]) -> Vec<u8> {
     let length = fields.iter().map(|field| escaped_len(field) + 1).sum::<usize>();
     let mut response = Vec::with_capacity(length + 3);
     response.extend_from_slice(b"OK");
@@ -62,7 +62,7 @@ pub fn found<const N: usize>(fields: [&[u8]; N]) -> Vec<u8> {
 }
 
 /// `field|field…`, one of the lines after `OK|n`.
-pub fn put_line<const N: usize>(out: &mut Vec<u8>, fields: [&[u8]; N]) {
+pub(crate) fn put_line<const N: usize>(out: &mut Vec<u8>, fields: [&[u8]; N]) {
     for (index, field) in fields.into_iter().enumerate() {
         if index > 0 {
             out.push(b'|');
@@ -73,12 +73,12 @@ pub fn put_line<const N: usize>(out: &mut Vec<u8>, fields: [&[u8]; N]) {
 }
 
 /// `OK|n`, before n lines.
-pub fn count(lines: usize) -> Vec<u8> {
+pub(crate) fn count(lines: usize) -> Vec<u8> {
     format!("OK|{lines}\n").into_bytes()
 }
 
 /// `ERROR|code|message`
-pub fn error(code: Code, message: &str) -> Vec<u8> {
+pub(crate) fn error(code: Code, message: &str) -> Vec<u8> {
     error_line(code.as_str(), message)
 }
 
@@ -90,7 +90,7 @@ fn error_line(code: &str, message: &str) -> Vec<u8> {
 }
 
 /// The error response for a failed operation.
-pub fn from_failure(failure: &Failure) -> Vec<u8> {
+pub(crate) fn from_failure(failure: &Failure) -> Vec<u8> {
     error_line(failure.row().text, &failure.message)
 }
 

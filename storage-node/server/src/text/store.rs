@@ -24,7 +24,7 @@ use crate::operations::PendingTurn;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node operations that the commands use. Tests implement it without a node.
-pub trait Store: Clone + Send + Sync + 'static {
+pub(crate) trait Store: Clone + Send + Sync + 'static {
     /// Starts an operation.
     fn begin(&self, kind: OperationKind) -> BoxFuture<'static, OperationResult>;
     /// Reads one page of a scan.
@@ -41,14 +41,14 @@ pub trait Store: Clone + Send + Sync + 'static {
 
 /// The operations of a node for one client.
 #[derive(Clone)]
-pub struct ClientStore {
+pub(crate) struct ClientStore {
     operations: Arc<Mutex<Operations>>,
     connection: Arc<ClientConnection>,
 }
 
 impl ClientStore {
     /// Creates the store for the client of a new connection.
-    pub fn new(operations: Operations, connection: Arc<ClientConnection>) -> Self {
+    pub(crate) fn new(operations: Operations, connection: Arc<ClientConnection>) -> Self {
         Self { operations: Arc::new(Mutex::new(operations)), connection }
     }
 

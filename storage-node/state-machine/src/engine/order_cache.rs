@@ -130,7 +130,7 @@ impl Drop for RunningWrite<'_> {
 impl OrderView {
     /// The first keys of a range, or in reverse its last ones, and the rest of the range. The snapshot may lack
     /// some of these keys. None: the cache does not know how the range begins.
-    pub fn first_keys(
+    pub(crate) fn first_keys(
         &self,
         range: &MultiBucketRange,
         reverse: bool,
@@ -153,7 +153,12 @@ impl OrderView {
 
     /// Counts a miss at the beginning of a range. If the caller should [fill](Self::fill) the cache, this returns
     /// the keys around it that are not covered, within `all`.
-    pub fn record_miss(&self, range: &MultiBucketRange, reverse: bool, all: KeyRange) -> Option<KeyRange> {
+    pub(crate) fn record_miss(
+        &self,
+        range: &MultiBucketRange,
+        reverse: bool,
+        all: KeyRange,
+    ) -> Option<KeyRange> {
         if range.buckets.count() < MIN_BUCKETS {
             return None;
         }
@@ -183,7 +188,7 @@ impl OrderView {
     }
 
     /// Adds a range with all keys that the snapshot has in it. Nothing is added after a concurrent write.
-    pub fn fill(&self, range: MultiBucketRange, found: &[Bytes]) {
+    pub(crate) fn fill(&self, range: MultiBucketRange, found: &[Bytes]) {
         let mut state = self.cache.state.lock();
         let added: usize = found.iter().map(|key| key.len() + ENTRY_OVERHEAD_BYTES).sum();
         if state.bytes + added > self.cache.max_bytes || range.keys.is_empty() {

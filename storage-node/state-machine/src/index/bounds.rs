@@ -10,24 +10,24 @@ use super::definition::{Definition, type_name};
 use super::value::{ALL_MISSING, ALL_PRESENT, MAX_STRING_BYTES, Value, string_prefix};
 
 /// Limit on the values of an `in` query.
-pub const MAX_IN_VALUES: usize = 1000;
+pub(crate) const MAX_IN_VALUES: usize = 1000;
 
 /// A range of encoded values: `start` is included, `end` is not.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ValueRange {
     /// The first encoding of the range.
-    pub start: Bytes,
+    pub(crate) start: Bytes,
     /// The first encoding after the range.
-    pub end: Bytes,
+    pub(crate) end: Bytes,
     /// The lower bound for truncated strings, whose encodings alone do not decide.
-    pub from: Option<Bytes>,
+    pub(crate) from: Option<Bytes>,
     /// The upper bound for truncated strings, which is not included.
-    pub to: Option<Bytes>,
+    pub(crate) to: Option<Bytes>,
 }
 
 impl ValueRange {
     /// Whether the range contains a value. The encoding alone decides, unless it is truncated.
-    pub fn contains(&self, value: &Value) -> bool {
+    pub(crate) fn contains(&self, value: &Value) -> bool {
         let within = self.start <= value.encoded && value.encoded < self.end;
         let whole = value.whole.as_ref();
         within

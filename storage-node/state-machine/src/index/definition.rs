@@ -12,16 +12,16 @@ const MAX_NAME_LEN: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
     /// The id, which is never reused in its table.
-    pub id: u32,
+    pub(crate) id: u32,
     pub name: String,
     /// The path to its values in an item's JSON.
-    pub path: Path,
+    pub(crate) path: Path,
     /// The type of its values.
-    pub kind: IndexType,
+    pub(crate) kind: IndexType,
     /// Whether a value may belong to only one key of a `{tag}`.
-    pub unique: bool,
+    pub(crate) unique: bool,
     /// Whether items without a value are left out.
-    pub sparse: bool,
+    pub(crate) sparse: bool,
 }
 
 impl Definition {
@@ -51,13 +51,13 @@ impl Definition {
 
     /// Parses all indexes of a table. Settings that do not parse come from a newer version, which
     /// the cluster version should prevent. They are skipped.
-    pub fn all(settings: &[IndexSettings]) -> Vec<Self> {
+    pub(crate) fn all(settings: &[IndexSettings]) -> Vec<Self> {
         settings.iter().filter_map(|settings| Self::parse(settings).ok()).collect()
     }
 }
 
 /// The name of a type, as users read and write it.
-pub fn type_name(kind: IndexType) -> &'static str {
+pub(crate) fn type_name(kind: IndexType) -> &'static str {
     match kind {
         IndexType::String => "string",
         IndexType::Number => "number",

@@ -21,7 +21,7 @@ pub struct Values {
     /// The values. An item without values has the missing value, unless the index is sparse.
     pub values: Vec<Value>,
     /// Whether there are more than the limit. Then `values` has only some of them.
-    pub too_many: bool,
+    pub(crate) too_many: bool,
 }
 
 impl Values {

@@ -2,7 +2,7 @@
 
 /// Milliseconds since 1970, negative for earlier times. Finer fractions are truncated. A leap
 /// second counts as the second after it.
-pub fn parse(text: &str) -> Option<i64> {
+pub(crate) fn parse(text: &str) -> Option<i64> {
     let mut rest = text;
     let year = digits(&mut rest, 4)?;
     separator(&mut rest, "-")?;

@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 use super::timestamp;
 
 /// Only this many bytes of longer strings are encoded.
-pub const MAX_STRING_BYTES: usize = 256;
+pub(crate) const MAX_STRING_BYTES: usize = 256;
 const MISSING: u8 = 1;
 const PRESENT: u8 = 2;
 const ESCAPED: u8 = 255;
@@ -38,22 +38,22 @@ pub struct Value {
     /// The bytes by which the index is sorted.
     pub encoded: Bytes,
     /// The whole string, if the encoding is truncated.
-    pub whole: Option<Bytes>,
+    pub(crate) whole: Option<Bytes>,
 }
 
 impl Value {
     /// The value under which an item without a value is indexed.
-    pub fn missing() -> Self {
+    pub(crate) fn missing() -> Self {
         Self { encoded: Bytes::from_static(&[MISSING]), whole: None }
     }
 
     /// Whether it is the value of an item without a value.
-    pub fn is_missing(&self) -> bool {
+    pub(crate) fn is_missing(&self) -> bool {
         self.encoded.first() == Some(&MISSING)
     }
 
     /// Encodes a JSON value; `None` if it has another type.
-    pub fn of_json(kind: IndexType, json: &RawValue) -> Option<Self> {
+    pub(crate) fn of_json(kind: IndexType, json: &RawValue) -> Option<Self> {
         let text = json.get();
         match kind {
             IndexType::String => string_in(text).map(|text| string(text.as_bytes())),
@@ -68,7 +68,7 @@ impl Value {
     }
 
     /// Encodes a value from a query. The error describes what is expected.
-    pub fn of_text(kind: IndexType, text: &str) -> Result<Self, &'static str> {
+    pub(crate) fn of_text(kind: IndexType, text: &str) -> Result<Self, &'static str> {
         match kind {
             IndexType::String => Ok(string(text.as_bytes())),
             IndexType::Number => number(text).ok_or("a number in JSON notation"),
@@ -85,7 +85,7 @@ impl Value {
 }
 
 /// The common prefix of the encodings of all strings with this prefix.
-pub fn string_prefix(prefix: &[u8]) -> Bytes {
+pub(crate) fn string_prefix(prefix: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(prefix.len() + 1);
     out.put_u8(PRESENT);
     escape(prefix, &mut out);
@@ -93,9 +93,9 @@ pub fn string_prefix(prefix: &[u8]) -> Bytes {
 }
 
 /// The range of the encodings of missing values: the first one, and the first one after it.
-pub const ALL_MISSING: (&[u8], &[u8]) = (&[MISSING], &[PRESENT]);
+pub(crate) const ALL_MISSING: (&[u8], &[u8]) = (&[MISSING], &[PRESENT]);
 /// The same for all values that are not missing.
-pub const ALL_PRESENT: (&[u8], &[u8]) = (&[PRESENT], &[PRESENT + 1]);
+pub(crate) const ALL_PRESENT: (&[u8], &[u8]) = (&[PRESENT], &[PRESENT + 1]);
 
 /// The length of the encoded value at the beginning of an entry; `None` if the entry is damaged.
 pub fn length_in(kind: IndexType, bytes: &[u8]) -> Option<usize> {

@@ -106,7 +106,7 @@ impl Descriptor {
     }
 
     /// The database key under which an item of this bucket is written.
-    pub fn item_record(&self, bucket: Bucket, key: &[u8]) -> Bytes {
+    pub(crate) fn item_record(&self, bucket: Bucket, key: &[u8]) -> Bytes {
         keys::item(self.table, self.layout.place_of(bucket), key)
     }
 

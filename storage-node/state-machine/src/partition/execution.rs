@@ -18,8 +18,7 @@ use redis_commands::scripts::ScriptEngine;
 pub use self::draft::EffectSize;
 pub use self::evaluator::{Bounds, EvaluatedEntry, Evaluator, PinnedPartition};
 pub use self::meter::{
-    Cost, MAX_DERIVED_BYTES, MAX_MEMORY_BYTES, MAX_REHEARSAL_BYTES, MAX_SMALL_MEMORY_BYTES, MAX_WORK_BYTES,
-    METER_REJECTIONS, Tier,
+    Cost, MAX_REHEARSAL_BYTES, MAX_SMALL_MEMORY_BYTES, MAX_WORK_BYTES, METER_REJECTIONS, Tier,
 };
 pub use self::proposal::{NoSpace, Proposal, WriteRequest};
 pub(super) use self::redis::rehearse;

@@ -43,7 +43,7 @@ pub struct Retention {
 }
 
 /// The retention of a table that does not configure it.
-pub const DEFAULT_RETENTION: Retention = Retention {
+pub(crate) const DEFAULT_RETENTION: Retention = Retention {
     time: Duration::from_millis(HistorySettings::DEFAULT_KEEP_MS),
     bytes: HistorySettings::DEFAULT_KEEP_BYTES,
     before: false,
@@ -70,7 +70,7 @@ impl FeedChanges {
 
 /// The size of the history at a revision.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Mark {
+pub(crate) struct Mark {
     /// The partition's clock at that revision.
     pub clock_ms: u64,
     /// How many bytes of history had been written.
@@ -80,7 +80,7 @@ pub struct Mark {
 /// The start of the history of some buckets, if it is later than that of the whole partition. They
 /// belonged to another partition before a merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Floor {
+pub(crate) struct Floor {
     buckets: BucketRange,
     /// Changes up to this revision are not kept.
     kept_after: u64,
@@ -88,7 +88,7 @@ pub struct Floor {
 
 /// The part of the history that is in memory.
 #[derive(Debug)]
-pub struct History {
+pub(crate) struct History {
     group: PartitionId,
     retention: Option<Retention>,
     /// Whether changes of deadlines are recorded too. Watchers do not see them, but a backup needs them.
@@ -136,7 +136,7 @@ pub fn configured_retention(settings: Option<&HistorySettings>) -> Option<Retent
 }
 
 impl History {
-    pub fn load(
+    pub(crate) fn load(
         group: PartitionId,
         settings: Option<&PartitionSettings>,
         state: &dyn StateView,
@@ -159,35 +159,40 @@ impl History {
     }
 
     /// Whether changes are kept.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.retention.is_some()
     }
 
     /// Whether changes include the previous item.
-    pub fn keeps_before(&self) -> bool {
+    pub(crate) fn keeps_before(&self) -> bool {
         self.retention.is_some_and(|retention| retention.before)
     }
 
     /// Whether changes of deadlines are kept.
-    pub fn records_renewals(&self) -> bool {
+    pub(crate) fn records_renewals(&self) -> bool {
         self.is_on() && self.records_renewals
     }
 
     /// Applies changed settings.
-    pub fn configure(&mut self, settings: &PartitionSettings) {
+    pub(crate) fn configure(&mut self, settings: &PartitionSettings) {
         self.retention = effective_retention(settings);
         self.records_renewals = has_continuous_backup(settings);
     }
 
     /// Records a change of the entry that is being applied. Messages are kept in all tables.
-    pub fn record(&mut self, bucket: Bucket, change: StoredChange) {
+    pub(crate) fn record(&mut self, bucket: Bucket, change: StoredChange) {
         if self.is_on() || matches!(change.kind, ChangeKind::Message(_)) {
             self.entry.push((bucket, change));
         }
     }
 
     /// Turns the changes of the entry into records.
-    pub fn end_entry(&mut self, descriptor: &Descriptor, progress: &mut Progress, changes: &mut Changes) {
+    pub(crate) fn end_entry(
+        &mut self,
+        descriptor: &Descriptor,
+        progress: &mut Progress,
+        changes: &mut Changes,
+    ) {
         // Effects list their writes and their messages separately.
         self.entry.sort_by_key(|(_, change)| change.revision);
         let Some(entry_end) = self.entry.last().map(|(_, change)| change.revision) else { return };
@@ -221,7 +226,7 @@ impl History {
     }
 
     /// Deletes changes up to a revision, which must be the end of an entry.
-    pub fn trim(
+    pub(crate) fn trim(
         &mut self,
         up_to: u64,
         descriptor: &Descriptor,
@@ -250,13 +255,19 @@ impl History {
     }
 
     /// The start of the history of these buckets, for a merge.
-    pub fn floor(&self, buckets: BucketRange, progress: &Progress) -> Floor {
+    pub(crate) fn floor(&self, buckets: BucketRange, progress: &Progress) -> Floor {
         Floor { buckets, kept_after: if self.is_on() { progress.history_from } else { progress.counter } }
     }
 
     /// Merges the history of an absorbed partition. Each part keeps its own start. All existing
     /// changes count as made now, so they are kept at least as long as configured.
-    pub fn absorb(&mut self, other: &Self, floors: &[Floor], progress: &mut Progress, changes: &mut Changes) {
+    pub(crate) fn absorb(
+        &mut self,
+        other: &Self,
+        floors: &[Floor],
+        progress: &mut Progress,
+        changes: &mut Changes,
+    ) {
         progress.history_from = floors.iter().map(|floor| floor.kept_after).min().unwrap_or(0);
         let all = self.floors.iter().chain(&other.floors).chain(floors).copied().collect();
         self.set_floors(all, progress.history_from, changes);
@@ -279,7 +290,7 @@ impl History {
     }
 
     /// The changes of entries since the last call.
-    pub fn take_feed_changes(&mut self) -> Vec<FeedChanges> {
+    pub(crate) fn take_feed_changes(&mut self) -> Vec<FeedChanges> {
         std::mem::take(&mut self.feed_changes)
     }
 }
@@ -306,7 +317,7 @@ impl Mark {
 impl Floor {
     /// The revision up to which changes of some of these buckets are missing, according to the
     /// floors; 0 if no floor applies.
-    pub fn missing_up_to(floors: &[Self], buckets: BucketRange) -> u64 {
+    pub(crate) fn missing_up_to(floors: &[Self], buckets: BucketRange) -> u64 {
         let meets =
             |floor: &&Self| floor.buckets.first <= buckets.last && buckets.first <= floor.buckets.last;
         floors.iter().filter(meets).map(|floor| floor.kept_after).max().unwrap_or(0)
@@ -324,7 +335,7 @@ impl From<&Floor> for HistoryFloor {
 }
 
 /// The stored floors of a group's history.
-pub fn floors_of(group: PartitionId, state: &dyn StateView) -> StateResult<Vec<Floor>> {
+pub(crate) fn floors_of(group: PartitionId, state: &dyn StateView) -> StateResult<Vec<Floor>> {
     let Some(bytes) = state.get(&keys::group_record(group, GroupRecord::HistoryFloors))? else {
         return Ok(Vec::new());
     };

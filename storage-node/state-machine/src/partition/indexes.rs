@@ -36,16 +36,16 @@ use crate::keys::{self, KeyRange};
 mod build;
 
 /// The item has more than one value in the index.
-pub const ENTRY_IS_ONE_OF_MANY: u8 = 1;
+pub(crate) const ENTRY_IS_ONE_OF_MANY: u8 = 1;
 /// The entry has only the beginning of a longer string.
-pub const ENTRY_IS_TRUNCATED: u8 = 2;
+pub(crate) const ENTRY_IS_TRUNCATED: u8 = 2;
 /// The memory of a pending change without its key and value. It is part of the format, like the limit that
 /// it counts towards.
 const CHANGE_OVERHEAD_BYTES: usize = 96;
 
 /// The indexes of a partition.
 #[derive(Debug)]
-pub struct Indexes {
+pub(crate) struct Indexes {
     group: PartitionId,
     /// Sorted by id.
     list: Vec<Index>,
@@ -93,7 +93,7 @@ struct Undo {
 }
 
 /// The partition's state, including its pending changes.
-pub struct PartitionView<'a> {
+pub(crate) struct PartitionView<'a> {
     /// What the partition owns.
     pub descriptor: &'a Descriptor,
     /// Pending changes.
@@ -105,7 +105,7 @@ pub struct PartitionView<'a> {
 }
 
 /// An item before and after a change.
-pub struct Replacement<'a> {
+pub(crate) struct Replacement<'a> {
     pub bucket: Bucket,
     pub key: &'a Bytes,
     /// The old item, even if it has expired.
@@ -121,7 +121,7 @@ enum IndexViolation {
 }
 
 impl Indexes {
-    pub fn load(
+    pub(crate) fn load(
         group: PartitionId,
         settings: Option<&TableSettings>,
         state: &dyn StateView,
@@ -137,16 +137,16 @@ impl Indexes {
     }
 
     /// Whether any index must be maintained.
-    pub fn has_active(&self) -> bool {
+    pub(crate) fn has_active(&self) -> bool {
         self.list.iter().any(Index::is_active)
     }
 
-    pub fn unique_count(&self) -> usize {
+    pub(crate) fn unique_count(&self) -> usize {
         self.list.iter().filter(|index| index.definition.unique).count()
     }
 
     /// The progress of each index, as it is stored.
-    pub fn records(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
         let record = |kept: &Index| {
             let key = keys::index_record(self.group, kept.definition.id);
             (key, kept.record.encode_to_vec().into())
@@ -155,7 +155,7 @@ impl Indexes {
     }
 
     /// Begins changes that can be rolled back together.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.pending.undo = Some(Undo {
             growth: self.pending.growth,
             changes: self.pending.changes.count(),
@@ -164,18 +164,18 @@ impl Indexes {
     }
 
     /// Keeps the changes since [`Indexes::begin`].
-    pub fn commit(&mut self) {
+    pub(crate) fn commit(&mut self) {
         self.pending.undo = None;
     }
 
     /// By about how many bytes the entries have grown since [`Indexes::begin`].
-    pub fn growth(&self) -> isize {
+    pub(crate) fn growth(&self) -> isize {
         let Some(undo) = &self.pending.undo else { return 0 };
         self.pending.growth - undo.growth
     }
 
     /// Reverts the changes since [`Indexes::begin`].
-    pub fn roll_back(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         let Some(undo) = self.pending.undo.take() else { return };
         self.pending.changes.truncate(undo.changes);
         for (claim, before) in undo.claims.into_iter().rev() {
@@ -187,7 +187,7 @@ impl Indexes {
     }
 
     /// Updates the index entries of an item. If an index rejects the new item, nothing is changed.
-    pub fn replace(
+    pub(crate) fn replace(
         &mut self,
         replacement: &Replacement<'_>,
         view: &PartitionView<'_>,
@@ -245,7 +245,7 @@ impl Indexes {
     }
 
     /// Deletes everything in a bucket. This cannot be rolled back.
-    pub fn clear(&mut self, bucket: Bucket, descriptor: &Descriptor) {
+    pub(crate) fn clear(&mut self, bucket: Bucket, descriptor: &Descriptor) {
         if self.list.is_empty() {
             return;
         }
@@ -255,7 +255,7 @@ impl Indexes {
 
     /// Applies changed settings. If the partition has no items, new indexes are ready at once. An
     /// index whose definition has changed counts as a new one, even if it has the same id.
-    pub fn configure(
+    pub(crate) fn configure(
         &mut self,
         settings: &TableSettings,
         descriptor: &Descriptor,
@@ -289,7 +289,7 @@ impl Indexes {
     /// Merges the indexes of an absorbed partition, whose buckets follow this one's. The settings
     /// of this partition count: an index that the other one does not know yet is built for its
     /// buckets.
-    pub fn absorb(&mut self, other: &Self, owned: &Descriptor, theirs: &Descriptor) {
+    pub(crate) fn absorb(&mut self, other: &Self, owned: &Descriptor, theirs: &Descriptor) {
         let known = |id: u32| self.list.iter().any(|kept| kept.definition.id == id);
         for gone in other.list.iter().filter(|kept| !known(kept.definition.id)) {
             self.pending.delete_index(gone.definition.id, theirs);
@@ -308,18 +308,18 @@ impl Indexes {
     }
 
     /// The progress of each index, or `None` if nothing has changed since the last call.
-    pub fn take_changed(&mut self, descriptor: &Descriptor) -> Option<Vec<IndexReport>> {
+    pub(crate) fn take_changed(&mut self, descriptor: &Descriptor) -> Option<Vec<IndexReport>> {
         let report = |kept: &Index| kept.report(descriptor);
         std::mem::take(&mut self.changed).then(|| self.list.iter().map(report).collect())
     }
 
     /// The approximate size of the pending changes. A replacement adds the same on every replica.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.pending.bytes()
     }
 
     /// Moves all pending changes into a write batch.
-    pub fn drain_into(&mut self, changes: &mut Changes) {
+    pub(crate) fn drain_into(&mut self, changes: &mut Changes) {
         changes.append(std::mem::take(&mut self.pending.changes));
         self.pending.cleared.clear();
         self.pending.claim_bytes = 0;
@@ -502,7 +502,7 @@ fn entries(values: &Values, expires_at_ms: u64) -> BTreeMap<Bytes, Bytes> {
 }
 
 /// The flags of an entry, and the deadline of its item (0: it never expires).
-pub fn parse_entry(entry: &[u8]) -> (u8, u64) {
+pub(crate) fn parse_entry(entry: &[u8]) -> (u8, u64) {
     match entry.split_first() {
         None => (0, 0),
         Some((flags, rest)) => {

@@ -57,12 +57,12 @@ impl ItemLayout {
     }
 
     /// Where an item of this bucket is written.
-    pub fn place_of(self, bucket: Bucket) -> Bucket {
+    pub(crate) fn place_of(self, bucket: Bucket) -> Bucket {
         if self.target() == ItemOrder::Single { SHARED_BUCKET } else { bucket }
     }
 
     /// Where it may be instead, because it has not moved yet.
-    pub fn old_place_of(self, bucket: Bucket) -> Option<Bucket> {
+    pub(crate) fn old_place_of(self, bucket: Bucket) -> Option<Bucket> {
         (self.is_moving() && bucket != SHARED_BUCKET).then(|| self.reversed().place_of(bucket))
     }
 }

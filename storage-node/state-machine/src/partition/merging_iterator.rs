@@ -14,7 +14,7 @@ const MAX_COPIED_VALUE_BYTES: usize = 2 << 10;
 const MAX_SEEKS_PER_RANGE: usize = 3;
 
 /// One iterator over a range in each of many buckets.
-pub struct MergingIterator<'a> {
+pub(crate) struct MergingIterator<'a> {
     state: &'a dyn StateView,
     reverse: bool,
     /// The ranges with further keys, as a binary heap: the first one has the next key.
@@ -41,7 +41,7 @@ enum Position<'a> {
 
 impl<'a> MergingIterator<'a> {
     /// Merges ranges, which must be in order. The caller reads about `expected_keys`.
-    pub fn new(
+    pub(crate) fn new(
         state: &'a dyn StateView,
         ranges: Vec<KeyRange>,
         reverse: bool,
@@ -65,7 +65,7 @@ impl<'a> MergingIterator<'a> {
     }
 
     /// The next key and value.
-    pub fn next(&mut self) -> StateResult<Option<(&[u8], &[u8])>> {
+    pub(crate) fn next(&mut self) -> StateResult<Option<(&[u8], &[u8])>> {
         if std::mem::replace(&mut self.has_started, true) {
             self.advance()?;
         }

@@ -26,7 +26,7 @@ pub fn check_read_limit(before: usize, total: usize, limit: u64) -> Result<(), F
 }
 
 /// Fails if a partition would read more than its share of the limit of a batch.
-pub fn check_read_share(total: usize, limit: u64, shares: u32) -> Result<(), Failure> {
+pub(crate) fn check_read_share(total: usize, limit: u64, shares: u32) -> Result<(), Failure> {
     let share = limit / u64::from(shares);
     if total as u64 <= share {
         return Ok(());

@@ -37,7 +37,12 @@ pub struct OrderedKeys<'a> {
 
 impl<'a> OrderedKeys<'a> {
     /// The caller reads about `expected_keys`, unless the range has fewer.
-    pub fn new(state: &'a dyn StateView, range: MultiBucketRange, reverse: bool, expected_keys: u64) -> Self {
+    pub(crate) fn new(
+        state: &'a dyn StateView,
+        range: MultiBucketRange,
+        reverse: bool,
+        expected_keys: u64,
+    ) -> Self {
         Self::with_cache(state, state.order_cache(), range, reverse, expected_keys)
     }
 
@@ -99,7 +104,7 @@ impl<'a> OrderedKeys<'a> {
 
     /// Ends a successful read. If it was short and has missed the cache, this reads ahead for later ones, within
     /// `all`: all items, or all entries of the index.
-    pub fn finish(self, all: impl FnOnce() -> KeyRange) {
+    pub(crate) fn finish(self, all: impl FnOnce() -> KeyRange) {
         let Self { state, cache, reverse, rest, merged, merged_keys, .. } = self;
         let has_missed = merged.is_some() && merged_keys <= MAX_CACHED_KEYS;
         drop(merged);

@@ -15,7 +15,7 @@ use crate::keys;
 
 /// Changes that are not written to the database yet.
 #[derive(Debug, Default)]
-pub struct Overlay {
+pub(crate) struct Overlay {
     pending: HashMap<Bytes, PendingItem>,
     /// Changes of tree nodes and of the expiry index, in their order. Replicas never read those.
     records: Changes,
@@ -31,7 +31,7 @@ struct PendingItem {
 }
 
 /// Items that take the place of stored ones.
-pub trait PendingItems {
+pub(crate) trait PendingItems {
     /// The item of a key, even if it has expired.
     fn get(
         &self,
@@ -62,7 +62,7 @@ impl PendingItems for Overlay {
 impl Overlay {
     /// Removes all items of these buckets, which are in ascending order. Unless they are stored by bucket, these are
     /// all items.
-    pub fn clear(&mut self, buckets: &[Bucket], descriptor: &Descriptor) {
+    pub(crate) fn clear(&mut self, buckets: &[Bucket], descriptor: &Descriptor) {
         if descriptor.layout.is(ItemOrder::ByBucket) {
             self.pending.retain(|_, pending| buckets.binary_search(&pending.bucket).is_err());
         } else {
@@ -73,18 +73,18 @@ impl Overlay {
     }
 
     /// Sets the item of a key; `None` removes it.
-    pub fn set(&mut self, key: Bytes, bucket: Bucket, item: Option<StoredItem>) {
+    pub(crate) fn set(&mut self, key: Bytes, bucket: Bucket, item: Option<StoredItem>) {
         self.bytes += key.len() + item.as_ref().map_or(0, |item| item.value.len()) + 64;
         self.pending.insert(key, PendingItem { bucket, item });
     }
 
     /// The pending changes of tree nodes and of the expiry index.
-    pub fn records(&mut self) -> &mut Changes {
+    pub(crate) fn records(&mut self) -> &mut Changes {
         &mut self.records
     }
 
     /// Records the pending removals.
-    pub fn record_removals(&self, removals: &Removals, revision: u64) {
+    pub(crate) fn record_removals(&self, removals: &Removals, revision: u64) {
         if !self.cleared.is_empty() {
             // A clear has its own revision. It removes a key that was absent only after a write in between.
             removals.record_all(revision.saturating_sub(1));
@@ -94,17 +94,17 @@ impl Overlay {
     }
 
     /// Whether nothing is pending.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.cleared.is_empty()
     }
 
     /// The approximate size of the pending changes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.records.bytes()
     }
 
     /// Moves all pending changes into a write batch.
-    pub fn drain_into(&mut self, descriptor: &Descriptor, changes: &mut Changes) {
+    pub(crate) fn drain_into(&mut self, descriptor: &Descriptor, changes: &mut Changes) {
         self.bytes = 0;
         changes.append(std::mem::take(&mut self.records));
         for bucket in std::mem::take(&mut self.cleared) {
@@ -144,7 +144,7 @@ pub fn read_item(
 
 /// The error for an item that cannot be decoded. It does not name the key, because all users see damage
 /// in the status.
-pub fn damaged(table: TableId, key: &[u8], why: &dyn std::error::Error) -> StateError {
+pub(crate) fn damaged(table: TableId, key: &[u8], why: &dyn std::error::Error) -> StateError {
     StateError::Damaged {
         what: format!("an item in slot {} of table {table}", placement::Slot::of_key(key)),
         why: why.to_string(),

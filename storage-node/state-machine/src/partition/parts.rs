@@ -43,12 +43,12 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
 }
 
 /// The error of a read whose paths select too much.
-pub fn too_large(why: ProjectionError) -> Failure {
+pub(crate) fn too_large(why: ProjectionError) -> Failure {
     failure::invalid(format!("{why}: request fewer paths at once"))
 }
 
 /// The item with a part of its value in place of the value.
-pub fn part_of(item: StoredItem, part: Vec<u8>) -> StoredItem {
+pub(crate) fn part_of(item: StoredItem, part: Vec<u8>) -> StoredItem {
     StoredItem { value: Bytes::from(part), content: ContentKind::Json, ..item }
 }
 

@@ -56,13 +56,13 @@ impl Progress {
     }
 
     /// The index of the last applied entry, as effects name it. `u64::MAX`: there is none.
-    pub fn applied_index(&self) -> u64 {
+    pub(crate) fn applied_index(&self) -> u64 {
         self.applied.map_or(u64::MAX, |last| last.index)
     }
 
     /// Merges the progress of an absorbed partition, so that no version is used twice. The start of
     /// the history is not part of this.
-    pub fn absorb(&mut self, other: &Self) {
+    pub(crate) fn absorb(&mut self, other: &Self) {
         self.clock_ms = self.clock_ms.max(other.clock_ms);
         self.counter = self.counter.max(other.counter);
         self.request_id_period = self.request_id_period.max(other.request_id_period);

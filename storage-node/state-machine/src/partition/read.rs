@@ -45,7 +45,7 @@ impl Clocks {
     }
 
     /// Both clocks at the same time.
-    pub fn at(leader_ms: u64) -> Self {
+    pub(crate) fn at(leader_ms: u64) -> Self {
         Self { partition_ms: leader_ms, leader_ms }
     }
 }
@@ -131,7 +131,7 @@ pub fn scan_page(
 }
 
 /// The ranges of the database that have the items.
-pub fn item_ranges(descriptor: &Descriptor) -> impl Iterator<Item = KeyRange> {
+pub(crate) fn item_ranges(descriptor: &Descriptor) -> impl Iterator<Item = KeyRange> {
     descriptor.item_places().iter().map(|bucket| keys::items_of(descriptor.table, bucket))
 }
 

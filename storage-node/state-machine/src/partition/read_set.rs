@@ -43,7 +43,7 @@ pub(super) struct ReadProgress {
 }
 
 impl ReadProgress {
-    pub fn complete(bytes: usize) -> Self {
+    pub(crate) fn complete(bytes: usize) -> Self {
         Self { bytes, is_complete: true }
     }
 }

@@ -26,13 +26,13 @@ impl Removals {
     }
 
     /// Distinguishes keys from now on.
-    pub fn enable(&self) {
+    pub(crate) fn enable(&self) {
         let mut revisions = self.0.lock();
         let last = revisions.last;
         revisions.cells.resize(CELLS, last);
     }
 
-    pub fn record(&self, key: &[u8], revision: u64) {
+    pub(crate) fn record(&self, key: &[u8], revision: u64) {
         let mut revisions = self.0.lock();
         revisions.last = revision;
         if let Some(cell) = revisions.cells.get_mut(cell_of(key)) {
@@ -40,14 +40,14 @@ impl Removals {
         }
     }
 
-    pub fn record_all(&self, revision: u64) {
+    pub(crate) fn record_all(&self, revision: u64) {
         let mut revisions = self.0.lock();
         revisions.last = revision;
         revisions.cells.fill(revision);
     }
 
     /// Whether a key may have been removed after a revision.
-    pub fn may_have_removed(&self, key: &[u8], revision: u64) -> bool {
+    pub(crate) fn may_have_removed(&self, key: &[u8], revision: u64) -> bool {
         let revisions = self.0.lock();
         *revisions.cells.get(cell_of(key)).unwrap_or(&revisions.last) > revision
     }

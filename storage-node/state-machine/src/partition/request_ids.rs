@@ -24,7 +24,7 @@ use crate::engine::{StateResult, StateView};
 use crate::keys;
 
 /// A response is stored for at least this long, and for at most twice as long. This is part of the format.
-pub const REQUEST_ID_TTL_MS: u64 = 10 * 60 * 1000;
+pub(crate) const REQUEST_ID_TTL_MS: u64 = 10 * 60 * 1000;
 /// The size of a record without its response.
 pub(super) const RECORD_OVERHEAD_BYTES: usize = keys::PREFIX_BYTES + 8 + 16 + 4 + 4;
 
@@ -37,7 +37,7 @@ pub(super) struct PendingRequestIds {
 
 impl PendingRequestIds {
     /// Decides how to handle a write.
-    pub fn judge(
+    pub(crate) fn judge(
         &self,
         retry: &Retry,
         (table, bucket): (TableId, Bucket),
@@ -61,14 +61,14 @@ impl PendingRequestIds {
     }
 
     /// Adds a response to the next entry.
-    pub fn remember(&mut self, retry: &Retry, bucket: Bucket, response: &[u8]) {
+    pub(crate) fn remember(&mut self, retry: &Retry, bucket: Bucket, response: &[u8]) {
         let id = id_of(retry);
         let record = Bytes::from([&retry.fingerprint.to_be_bytes(), response].concat());
         self.records.insert((bucket, id.clone()), record.clone());
         self.next_entry.push(RequestIdWrite { bucket: bucket.0.into(), id, record });
     }
 
-    pub fn take_entry(&mut self) -> Vec<RequestIdWrite> {
+    pub(crate) fn take_entry(&mut self) -> Vec<RequestIdWrite> {
         std::mem::take(&mut self.next_entry)
     }
 }

@@ -37,7 +37,7 @@ pub struct RestoredItem {
     /// The key of its entry in the expiry index; none: it does not expire.
     pub expiry: Option<Bytes>,
     /// The tree node count of a collection. Otherwise 0.
-    pub tree_node_count: u64,
+    pub(crate) tree_node_count: u64,
 }
 
 /// The position of a restore. It is stored beside the data until the partition has all of it.
@@ -160,7 +160,7 @@ impl RestoreMarker {
     }
 
     /// Decodes the result of [`RestoreMarker::encode`].
-    pub fn decode(mut bytes: Bytes) -> Result<Self, String> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Result<Self, String> {
         let truncated = |_| "it is truncated".to_owned();
         let format = bytes.try_get_u8().map_err(truncated)?;
         if format != FORMAT {

@@ -39,7 +39,7 @@ impl Selection {
     }
 
     /// Parses the filter and the paths of a page request.
-    pub fn of_page(request: &ScanPageRequest) -> Result<Self, Failure> {
+    pub(crate) fn of_page(request: &ScanPageRequest) -> Result<Self, Failure> {
         Self::of(&request.filter, &request.paths)
     }
 
@@ -49,17 +49,17 @@ impl Selection {
     }
 
     /// Whether the page has reached a limit on its work.
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.items >= MAX_PAGE_ITEMS || self.work >= MAX_PAGE_WORK_BYTES
     }
 
     /// Counts a value that needs no selection. A page of only keys reads them too.
-    pub fn count_read(&mut self, bytes: usize) {
+    pub(crate) fn count_read(&mut self, bytes: usize) {
         self.work = self.work.saturating_add(bytes);
     }
 
     /// The selected part of an item; `None` if the filter rejects the item.
-    pub fn select(&mut self, item: StoredItem) -> Result<Option<StoredItem>, Failure> {
+    pub(crate) fn select(&mut self, item: StoredItem) -> Result<Option<StoredItem>, Failure> {
         self.items += 1;
         let length = item.value.len();
         if let Some(filter) = &self.filter {

@@ -32,7 +32,7 @@ use proto::MAX_SESSION_RESPONSES;
 use proto::v1::error_detail::Detail;
 use proto::v1::{Failure, OutcomeUnknown, Reason};
 
-pub use self::pending::PendingSessions;
+pub(crate) use self::pending::PendingSessions;
 use crate::engine::Changes;
 use crate::keys::{self, GroupRecord};
 
@@ -130,7 +130,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// The result of a write that must not be applied. None: it must.
-    pub fn into_result(self) -> Option<PartitionResponse> {
+    pub(crate) fn into_result(self) -> Option<PartitionResponse> {
         match self {
             Self::Apply | Self::BeginSession => None,
             Self::AlreadyApplied(answer) => Some(answer),
@@ -217,7 +217,7 @@ impl Sessions {
 
     /// Merges the sessions of an absorbed partition. Its clients send their writes here from now
     /// on.
-    pub fn absorb(&mut self, other: Self) {
+    pub(crate) fn absorb(&mut self, other: Self) {
         other.watermarks_ms.into_iter().for_each(|(user, used_ms)| self.raise_watermark(user, used_ms));
         for (client, theirs) in other.by_client {
             let session = self.by_client.entry(client).or_default();
@@ -231,7 +231,7 @@ impl Sessions {
     }
 
     /// Drops expired sessions, and the watermarks that no retry is as old as.
-    pub fn expire(&mut self, clock_ms: u64) {
+    pub(crate) fn expire(&mut self, clock_ms: u64) {
         let has_expired = |used_ms: u64| used_ms + SESSION_TTL_MS <= clock_ms;
         while let Some(&(used_ms, client)) = self.by_use.first().filter(|(used_ms, _)| has_expired(*used_ms))
         {
@@ -301,7 +301,7 @@ impl Sessions {
     }
 
     /// Loads the record of the watermarks. An error says why it is damaged.
-    pub fn load_watermarks(&mut self, mut record: &[u8]) -> Result<(), String> {
+    pub(crate) fn load_watermarks(&mut self, mut record: &[u8]) -> Result<(), String> {
         while !record.is_empty() {
             let mut next = || record.try_get_u64().map_err(|error| error.to_string());
             self.watermarks_ms.insert(next()?, next()?);
@@ -310,7 +310,7 @@ impl Sessions {
     }
 
     /// Loads the next record, in the order of the keys. An error says why it is damaged.
-    pub fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let client = keys::session_client(key).ok_or("its key is too short")?;
         let Some(write) = keys::session_write(key) else {
             return self.load_session(client, value).map_err(|error| error.to_string());
@@ -497,7 +497,12 @@ impl ClientSession {
 
 /// What a session stores of a response, if its entry has `room` for this many bytes. `has_space`: the table may
 /// grow.
-pub fn stored_response(retry: &Retry, response: &PartitionResponse, room: usize, has_space: bool) -> Bytes {
+pub(crate) fn stored_response(
+    retry: &Retry,
+    response: &PartitionResponse,
+    room: usize,
+    has_space: bool,
+) -> Bytes {
     let max_bytes = if retry.of_node || retry.of_request_id && has_space { room } else { 0 };
     if response.encoded_len() <= max_bytes.max(MAX_RESPONSE_BYTES) {
         response.encode_to_vec().into()
@@ -507,14 +512,14 @@ pub fn stored_response(retry: &Retry, response: &PartitionResponse, room: usize,
 }
 
 /// The result of a write that may or may not have been applied.
-pub fn unknown(why: &str) -> PartitionResponse {
+pub(crate) fn unknown(why: &str) -> PartitionResponse {
     let detail = Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned(), is_final: true });
     let message = format!("the outcome of this write is unknown: {why}; read the key to see");
     Failure::new(Reason::OutcomeUnknown, message).with_detail(detail).into()
 }
 
 /// The result of a write whose sequence number belongs to another write.
-pub fn reused() -> PartitionResponse {
+pub(crate) fn reused() -> PartitionResponse {
     let message = "this request was not applied, because another write has its client id and sequence number: two \
                    processes share one client, as after a fork or where a machine was restored from a snapshot; \
                    create a client in each of them";

@@ -11,7 +11,6 @@ use redis_commands::scripts::ScriptEngine;
 use super::execution::{
     Bounds, EvaluatedEntry, Evaluator, Host, Interruption, PinnedPartition, Proposal, Tier, WriteRequest,
 };
-use super::expiry::Sweep;
 use super::operations::wrong_epoch;
 use super::state::ApplyError;
 use super::{CommandResult, PartitionState};
@@ -86,8 +85,9 @@ impl PartitionState {
     }
 
     /// The proposal that removes all items which have expired by this time.
-    pub fn expiry(&self, now_ms: u64, engine: &dyn StateEngine) -> Proposal {
-        let keys = Sweep::new(0..=now_ms).next_keys(engine, &self.descriptor, usize::MAX);
+    #[cfg(test)]
+    pub(crate) fn expiry(&self, now_ms: u64, engine: &dyn StateEngine) -> Proposal {
+        let keys = super::expiry::Sweep::new(0..=now_ms).next_keys(engine, &self.descriptor, usize::MAX);
         WriteRequest::Expire(keys.expect("the state can be read")).into()
     }
 

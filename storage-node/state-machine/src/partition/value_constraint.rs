@@ -12,7 +12,7 @@ use proto::v1::{Failure, Reason, TableSettings, value_settings};
 
 /// A constraint on values.
 #[derive(Debug, Clone, Default)]
-pub enum ValueConstraint {
+pub(crate) enum ValueConstraint {
     /// None.
     #[default]
     Any,
@@ -30,14 +30,14 @@ pub struct Schemas(Mutex<BTreeMap<TableId, Arc<TableSchema>>>);
 
 /// A schema that is compiled at its first use.
 #[derive(Debug)]
-pub struct TableSchema {
+pub(crate) struct TableSchema {
     source: Bytes,
     compiled: OnceLock<Result<Schema, String>>,
 }
 
 impl ValueConstraint {
     /// The constraint in the settings of a table.
-    pub fn of(table: TableId, settings: Option<&TableSettings>, schemas: &Schemas) -> Self {
+    pub(crate) fn of(table: TableId, settings: Option<&TableSettings>, schemas: &Schemas) -> Self {
         let Some(values) = settings.and_then(|settings| settings.values.as_ref()) else { return Self::Any };
         match value_settings::Constraint::try_from(values.constraint) {
             Ok(value_settings::Constraint::Any) => Self::Any,
@@ -48,7 +48,7 @@ impl ValueConstraint {
     }
 
     /// Rejects a value that violates the constraint.
-    pub fn check(&self, value: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn check(&self, value: &[u8]) -> Result<(), Failure> {
         let json = || Json::parse(value).map_err(|why| format!("the value is not JSON: {why}"));
         match self {
             Self::Any => Ok(()),
@@ -94,7 +94,7 @@ impl Schemas {
 
 impl TableSchema {
     /// The first call can take long, and concurrent ones wait for it.
-    pub fn compiled(&self) -> Result<&Schema, Failure> {
+    pub(crate) fn compiled(&self) -> Result<&Schema, Failure> {
         self.compiled.get_or_init(|| Schema::parse(&self.source)).as_ref().map_err(|why| uncheckable(why))
     }
 }

@@ -45,7 +45,7 @@ struct Samples {
 
 impl BlobSizes {
     /// Reads the sizes again if the files have changed. This may block.
-    pub fn update(&self, db: &DB) {
+    pub(crate) fn update(&self, db: &DB) {
         let property = |name: &str| db.property_int_value(name).ok().flatten();
         let version = property("rocksdb.current-super-version-number");
         if self.0.read().version == version {
@@ -66,7 +66,7 @@ impl BlobSizes {
         *self.0.write() = Samples { version, sums };
     }
 
-    pub fn of(&self, range: &KeyRange) -> u64 {
+    pub(crate) fn of(&self, range: &KeyRange) -> u64 {
         let sums = &self.0.read().sums;
         let before = |bound: &[u8]| {
             let count = sums.partition_point(|(key, _)| key[..] < *bound);

@@ -16,7 +16,7 @@ pub(super) struct FlushQueue {
 }
 
 impl FlushQueue {
-    pub fn run(&self, flush: impl FnOnce() -> StateResult<()>) -> StateResult<()> {
+    pub(crate) fn run(&self, flush: impl FnOnce() -> StateResult<()>) -> StateResult<()> {
         let request = self.requests.fetch_add(1, Ordering::AcqRel) + 1;
         let mut completed = self.completed.lock();
         if *completed < request {

@@ -25,7 +25,7 @@ thread_local! {
 
 /// How much was read without blocking. Each key, and each end of a range, counts as [`KEY_BYTES`].
 #[derive(Debug, Default)]
-pub struct ReadBudget(AtomicUsize);
+pub(crate) struct ReadBudget(AtomicUsize);
 
 pub(super) struct RocksIterator<'a> {
     pub db: &'a DB,
@@ -43,14 +43,14 @@ pub(super) struct RocksSeeker<'a> {
 }
 
 impl ReadBudget {
-    pub fn spend(&self, value: Option<&[u8]>) -> StateResult<()> {
+    pub(crate) fn spend(&self, value: Option<&[u8]>) -> StateResult<()> {
         let spent = self.0.fetch_add(KEY_BYTES + value.map_or(0, <[u8]>::len), Ordering::Relaxed);
         if spent > READ_BUDGET_BYTES { Err(StateError::WouldBlock) } else { Ok(()) }
     }
 }
 
 impl<'a> RocksIterator<'a> {
-    pub fn start(mut self) -> StateResult<Box<dyn StateIterator + 'a>> {
+    pub(crate) fn start(mut self) -> StateResult<Box<dyn StateIterator + 'a>> {
         self.step(if self.reverse { DBRawIterator::seek_to_last } else { DBRawIterator::seek_to_first })?;
         Ok(Box::new(self))
     }

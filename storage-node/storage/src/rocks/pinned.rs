@@ -120,7 +120,7 @@ impl Iterator for RocksExport {
 }
 
 impl RocksPinned {
-    pub fn of(db: Arc<DB>, shared: Arc<Shared>, budget: Option<ReadBudget>) -> Arc<dyn PinnedState> {
+    pub(crate) fn of(db: Arc<DB>, shared: Arc<Shared>, budget: Option<ReadBudget>) -> Arc<dyn PinnedState> {
         let removed_files = shared.errors.removed_count();
         let snapshot = SnapshotOfDatabase::new(db, |db| db.snapshot());
         Arc::new(Self { snapshot, shared, removed_files, budget })

@@ -25,7 +25,7 @@ const QUIET_TIME: Duration = Duration::from_secs(10);
 
 /// The moving average of the time that reads have waited.
 #[derive(Debug, Default)]
-pub struct ReadLatency {
+pub(crate) struct ReadLatency {
     mean_nanos: AtomicU64,
     reads_disk: AtomicBool,
     /// The bytes that the process has read from disks, and when that number last changed.
@@ -34,7 +34,7 @@ pub struct ReadLatency {
 
 impl ReadLatency {
     /// Records a read. One of two concurrent calls may be lost.
-    pub fn record(&self, elapsed: Duration, value_bytes: usize) {
+    pub(crate) fn record(&self, elapsed: Duration, value_bytes: usize) {
         let copying = Duration::from_nanos(value_bytes as u64 * NANOS_PER_BYTE);
         let sample = elapsed.saturating_sub(copying).min(MAX_SAMPLE).as_nanos() as u64;
         let mean = self.mean_nanos.load(Ordering::Relaxed);
@@ -42,7 +42,7 @@ impl ReadLatency {
     }
 
     /// Records how much the process has read from disks since its start. Call this regularly.
-    pub fn record_disk_reads(&self, bytes: u64, now: Instant) {
+    pub(crate) fn record_disk_reads(&self, bytes: u64, now: Instant) {
         let mut last = self.disk_reads.lock();
         let changed_at =
             last.and_then(|(known, changed_at)| if known == bytes { changed_at } else { Some(now) });
@@ -50,7 +50,7 @@ impl ReadLatency {
         self.reads_disk.store(changed_at.is_some_and(|at| now < at + QUIET_TIME), Ordering::Relaxed);
     }
 
-    pub fn is_high(&self) -> bool {
+    pub(crate) fn is_high(&self) -> bool {
         self.reads_disk.load(Ordering::Relaxed)
             || self.mean_nanos.load(Ordering::Relaxed) > HIGH_LATENCY_NANOS
     }

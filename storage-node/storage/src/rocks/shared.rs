@@ -29,7 +29,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub fn new(
+    pub(crate) fn new(
         errors: Arc<Errors>,
         database: Options,
         chosen: &RocksStateOptions,
@@ -45,7 +45,7 @@ impl Shared {
     }
 
     /// Reads a key, from a file if need be.
-    pub fn get(
+    pub(crate) fn get(
         &self,
         options: impl Fn() -> ReadOptions,
         read: impl Fn(ReadOptions) -> Lookup,
@@ -60,12 +60,12 @@ impl Shared {
     }
 
     /// Moves an iterator that may read a file.
-    pub fn step(&self, step: impl FnOnce()) {
+    pub(crate) fn step(&self, step: impl FnOnce()) {
         if self.must_leave_worker() { threads::block_in_place(step) } else { step() }
     }
 
     /// Reads a key, and records how long that took.
-    pub fn timed(&self, read: impl FnOnce() -> Lookup) -> StateResult<Option<Bytes>> {
+    pub(crate) fn timed(&self, read: impl FnOnce() -> Lookup) -> StateResult<Option<Bytes>> {
         let began = clock::now();
         let found = read().map_err(|why| self.errors.of("cannot be read", why))?;
         self.read_latency.record(began.elapsed(), found.as_ref().map_or(0, Bytes::len));

@@ -16,7 +16,7 @@ const SAME_FIELDS: i64 = 2;
 type Id = [u64; 2];
 
 #[derive(Default)]
-pub struct StreamEncoder {
+pub(crate) struct StreamEncoder {
     nodes: Vec<u8>,
     node_count: u64,
     node: Option<TreeNode>,
@@ -54,7 +54,7 @@ struct Listpack {
 }
 
 impl StreamEncoder {
-    pub fn push(&mut self, element: &[Bytes]) -> io::Result<()> {
+    pub(crate) fn push(&mut self, element: &[Bytes]) -> io::Result<()> {
         let (name, words) = element.split_first().ok_or_else(invalid_element)?;
         match (&name[..], words) {
             (b"entry", [id, fields @ ..]) => self.add_entry(parse_id(id)?, fields.as_chunks().0),
@@ -85,7 +85,7 @@ impl StreamEncoder {
         Ok(())
     }
 
-    pub fn finish(mut self, out: &mut Vec<u8>) {
+    pub(crate) fn finish(mut self, out: &mut Vec<u8>) {
         self.end_node();
         put_length(out, self.node_count);
         out.put_slice(&self.nodes);

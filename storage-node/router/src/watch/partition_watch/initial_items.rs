@@ -36,7 +36,7 @@ struct Cursor {
 }
 
 impl InitialItems {
-    pub fn new(snapshots: &Arc<ReadSnapshots>, min_revision: u64) -> Self {
+    pub(crate) fn new(snapshots: &Arc<ReadSnapshots>, min_revision: u64) -> Self {
         Self { snapshots: Arc::clone(snapshots), min_revision, reading: None }
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct BufferedEvents {
 impl BufferedEvents {
     /// Takes up to `max_events` events that fit into a response, and any more events of the same revision as the
     /// last one, because a token cannot point into a revision. Initial items have no token.
-    pub fn take(&mut self, max_events: usize) -> Vec<Event> {
+    pub(crate) fn take(&mut self, max_events: usize) -> Vec<Event> {
         let mut events: Vec<Event> = Vec::new();
         let mut bytes = 0;
         while let Some(next) = self.events.front() {

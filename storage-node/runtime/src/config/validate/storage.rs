@@ -20,7 +20,7 @@ const MIN_SNAPSHOT_RATE: ByteSize = ByteSize::mib(1);
 /// A `memory` setting must hold all parts. The limit of a container need not: a node with
 /// individual sizes starts anyway, and the other parts get their minimum sizes. Without any limit,
 /// the node uses at least the memory that all parts need.
-pub fn divide_memory(given: Settings, machine: &dyn Machine) -> Result<Settings, ConfigError> {
+pub(crate) fn divide_memory(given: Settings, machine: &dyn Machine) -> Result<Settings, ConfigError> {
     let size = |bytes: usize| ByteSize(bytes as u64);
     let chosen = MemoryOverrides {
         block_cache: given.block_cache_bytes.map(size),
@@ -69,7 +69,7 @@ fn memory_error(memory: ByteSize, chosen: &MemoryOverrides, batch: ByteSize) -> 
 }
 
 /// Validates memory and disk settings after missing sizes were derived.
-pub fn check_storage(config: &mut NodeConfig) -> Result<(), ConfigError> {
+pub(crate) fn check_storage(config: &mut NodeConfig) -> Result<(), ConfigError> {
     at_most("min_free_disk_percent", config.min_free_disk_percent, 50)?;
     at_most("bloom_bits", config.bloom_bits, MAX_BLOOM_BITS)?;
     let why = "every write is buffered there";

@@ -13,7 +13,7 @@ use prost::Message as _;
 
 /// The files with steps of the same length.
 #[derive(Debug)]
-pub struct StepFiles {
+pub(crate) struct StepFiles {
     folder: PathBuf,
     suffix: &'static str,
     /// The period of one file.
@@ -24,7 +24,7 @@ pub struct StepFiles {
 
 impl StepFiles {
     /// The files with this suffix. The folder is created when the first step is written.
-    pub fn new(
+    pub(crate) fn new(
         folder: &Path,
         suffix: &'static str,
         period_ms: u64,
@@ -35,7 +35,7 @@ impl StepFiles {
     }
 
     /// Adds an encoded step.
-    pub fn append(&self, end_ms: u64, step: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&self, end_ms: u64, step: &[u8]) -> io::Result<()> {
         let content = match &self.cipher {
             Some(cipher) => {
                 let mut content = [&[0; NONCE_BYTES][..], step].concat();
@@ -66,7 +66,7 @@ impl StepFiles {
     }
 
     /// Reads all steps of the files that may have steps after this time, oldest first.
-    pub fn read(&self, after_ms: u64, mut visit: impl FnMut(MetricsStep)) -> io::Result<()> {
+    pub(crate) fn read(&self, after_ms: u64, mut visit: impl FnMut(MetricsStep)) -> io::Result<()> {
         let first = after_ms / self.period_ms;
         for period in self.periods()?.into_iter().filter(|period| *period >= first) {
             self.read_file(period, &mut visit)?;
@@ -75,7 +75,7 @@ impl StepFiles {
     }
 
     /// Removes an incomplete step from the end of the last file, so that others can follow.
-    pub fn repair(&self) -> io::Result<()> {
+    pub(crate) fn repair(&self) -> io::Result<()> {
         let Some(last) = self.periods()?.pop() else { return Ok(()) };
         let complete = self.read_file(last, &mut |_| {})?;
         OpenOptions::new().write(true).open(self.path(last))?.set_len(complete)

@@ -62,7 +62,7 @@ pub struct Calls {
 }
 
 impl TableCommands {
-    pub fn new(registry: &Registry, table: &str) -> Self {
+    pub(crate) fn new(registry: &Registry, table: &str) -> Self {
         let [hits, misses] = ["hit", "miss"].map(|result| {
             let help = "Keys that reading Redis commands have found, and not found.";
             let labels = [("table", table), ("result", result)];
@@ -110,7 +110,7 @@ impl TableCommands {
 }
 
 impl CallsByName {
-    pub fn of_scripts(registry: &Registry) -> Self {
+    pub(crate) fn of_scripts(registry: &Registry) -> Self {
         let metrics = [
             ("trilith_redis_script_calls_total", "Calls of scripts, by their SHA-1 digest."),
             ("trilith_redis_script_seconds_total", "Sum of the latencies of scripts."),
@@ -118,7 +118,7 @@ impl CallsByName {
         Self { registry: registry.clone(), label: "script", metrics, names: RwLock::default() }
     }
 
-    pub fn of_clients(registry: &Registry) -> Self {
+    pub(crate) fn of_clients(registry: &Registry) -> Self {
         let metrics = [
             (
                 "trilith_redis_client_commands_total",

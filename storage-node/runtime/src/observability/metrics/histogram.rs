@@ -54,7 +54,7 @@ impl Histogram {
     }
 
     /// The number of durations over a limit, which is rounded up to the bound of its bucket.
-    pub fn count_above(&self, limit: Duration) -> u64 {
+    pub(crate) fn count_above(&self, limit: Duration) -> u64 {
         let above = self.0.counts.iter().skip(latencies::bucket(limit) + 1);
         above.map(|count| count.load(Ordering::Relaxed)).sum()
     }

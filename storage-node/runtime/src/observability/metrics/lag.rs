@@ -11,7 +11,7 @@ use placement::{NodeId, PartitionId};
 use super::registry::{Labels, Registry};
 
 /// How many partitions have values of their own.
-pub const MAX_SHOWN_PARTITIONS: usize = 20;
+pub(crate) const MAX_SHOWN_PARTITIONS: usize = 20;
 
 /// Lags in Raft entries: the largest ones by key, and the sum of all.
 #[derive(Debug, Clone, PartialEq, Eq)]

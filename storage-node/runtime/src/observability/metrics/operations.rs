@@ -65,7 +65,7 @@ pub enum Outcome {
 
 impl Operation {
     /// All operation types, in declaration order.
-    pub const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -104,10 +104,11 @@ impl Operation {
 
 impl Outcome {
     /// All outcomes, in declaration order.
-    pub const ALL: [Self; 5] = [Self::Done, Self::Redirected, Self::Rejected, Self::Failed, Self::Unknown];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Done, Self::Redirected, Self::Rejected, Self::Failed, Self::Unknown];
 
     /// Its name as a label.
-    pub const fn label(self) -> &'static str {
+    pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Done => "done",
             Self::Redirected => "redirected",
@@ -151,13 +152,13 @@ type Counters = [[[Counter; Outcome::ALL.len()]; Operation::ALL.len()]; Protocol
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TableTotals {
     /// All completed operations.
-    pub completed: u64,
+    pub(crate) completed: u64,
     /// Operations that failed or whose outcome is unknown.
     pub failed: u64,
     /// Operations that took over a second.
-    pub slow: u64,
+    pub(crate) slow: u64,
     /// Operations that succeeded.
-    pub succeeded: u64,
+    pub(crate) succeeded: u64,
 }
 
 /// An operation in flight. It ends when this is dropped.

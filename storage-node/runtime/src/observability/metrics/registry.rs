@@ -32,7 +32,7 @@ struct Family {
 }
 
 /// Names and values of labels.
-pub type Labels = Vec<(&'static str, String)>;
+pub(crate) type Labels = Vec<(&'static str, String)>;
 
 /// Writes the current value of a series.
 type Series = Box<dyn Fn(MetricEncoder<'_>) -> fmt::Result + Send + Sync>;
@@ -69,7 +69,7 @@ impl Registry {
     }
 
     /// The same for a counter of seconds.
-    pub fn seconds_fn(
+    pub(crate) fn seconds_fn(
         &self,
         name: &'static str,
         help: &'static str,
@@ -96,7 +96,7 @@ impl Registry {
 
     /// Sets all series of a gauge whose labels change over time. The caller limits their number.
     /// The name appears also while there are no series.
-    pub fn set_gauges(
+    pub(crate) fn set_gauges(
         &self,
         name: &'static str,
         help: &'static str,
@@ -110,7 +110,7 @@ impl Registry {
     }
 
     /// Removes one series.
-    pub fn remove(&self, name: &str, labels: &Labels) {
+    pub(crate) fn remove(&self, name: &str, labels: &Labels) {
         if let Some(family) = self.families.lock().get_mut(name) {
             family.series.remove(labels);
         }

@@ -14,13 +14,13 @@ use opentelemetry_sdk::trace::{
 use crate::observability::metrics::{Counter, Registry};
 
 /// The maximum number of queued spans. Further spans are dropped. A span takes about a kilobyte.
-pub const MAX_QUEUED_SPANS: usize = 4096;
+pub(crate) const MAX_QUEUED_SPANS: usize = 4096;
 const EXPORT_BATCH_SPANS: usize = 512;
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Counters of sent, dropped and queued spans.
 #[derive(Debug, Clone)]
-pub struct SpanMetrics {
+pub(crate) struct SpanMetrics {
     sent: Counter,
     dropped: Counter,
     waiting: Arc<AtomicUsize>,
@@ -28,7 +28,7 @@ pub struct SpanMetrics {
 }
 
 impl SpanMetrics {
-    pub fn register(registry: &Registry) -> Self {
+    pub(crate) fn register(registry: &Registry) -> Self {
         let waiting = Arc::new(AtomicUsize::new(0));
         let shown = Arc::clone(&waiting);
         registry.gauge_fn("trilith_trace_spans_queued", "Spans in the export queue.", &[], move || {
@@ -84,14 +84,14 @@ impl SpanMetrics {
 
 /// Exports spans in batches, with a bounded queue.
 #[derive(Debug)]
-pub struct BoundedProcessor {
+pub(crate) struct BoundedProcessor {
     batches: BatchSpanProcessor,
     flow: SpanMetrics,
 }
 
 impl BoundedProcessor {
     /// Creates the processor of an exporter.
-    pub fn new(exporter: impl SpanExporter + 'static, flow: SpanMetrics) -> Self {
+    pub(crate) fn new(exporter: impl SpanExporter + 'static, flow: SpanMetrics) -> Self {
         let config = BatchConfigBuilder::default()
             // Never full: `admit` lets no more spans in.
             .with_max_queue_size(MAX_QUEUED_SPANS)

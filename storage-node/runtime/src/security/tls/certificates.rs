@@ -59,7 +59,7 @@ pub struct Certificates {
 type Load = fn(&Contents) -> Result<Certificates, CertificateError>;
 
 /// A folder of certificates. It keeps the last usable ones.
-pub struct Folder {
+pub(crate) struct Folder {
     path: PathBuf,
     load: Load,
     last_read: Mutex<LastRead>,
@@ -74,17 +74,17 @@ struct LastRead {
 
 impl Folder {
     /// Creates a folder that was not read yet.
-    pub fn new(path: PathBuf, load: Load) -> Self {
+    pub(crate) fn new(path: PathBuf, load: Load) -> Self {
         Self { path, load, last_read: Mutex::default(), current: RwLock::default() }
     }
 
     /// The certificates for new connections.
-    pub fn current(&self) -> Option<Arc<Certificates>> {
+    pub(crate) fn current(&self) -> Option<Arc<Certificates>> {
         self.current.read().clone()
     }
 
     /// Reads the files, and replaces the certificates if the new ones can be used.
-    pub fn reload(&self) {
+    pub(crate) fn reload(&self) {
         let contents = FILES.map(|name| std::fs::read(self.path.join(name)).unwrap_or_default());
         if contents.iter().all(Vec::is_empty) {
             return;
@@ -167,7 +167,7 @@ fn checksum(ca: &[u8], certificate: &[u8]) -> u32 {
 
 /// The names in a verified certificate of a client: DNS names in lower case, and URIs. The subject is
 /// not used.
-pub fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
+pub(crate) fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(certificate) = EndEntityCert::try_from(certificate) else { return Vec::new() };
     let hosts = certificate.valid_dns_names().map(str::to_ascii_lowercase);
     hosts.chain(certificate.valid_uri_names().map(str::to_owned)).take(MAX_NAMES).collect()
@@ -189,7 +189,7 @@ fn load_key(certificate: &[u8], key: &[u8]) -> Result<(Arc<CertifiedKey>, u64), 
 }
 
 /// When a certificate expires, in milliseconds since 1970. An error if it is not valid now.
-pub fn expiry(certificate: &[u8]) -> Result<u64, CertificateError> {
+pub(crate) fn expiry(certificate: &[u8]) -> Result<u64, CertificateError> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate)
         .map_err(|_| CertificateError::InvalidFile(FILES[1]))?;
     let validity = certificate.validity();

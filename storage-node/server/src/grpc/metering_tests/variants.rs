@@ -11,9 +11,9 @@ use proto::v1::{
     query_request,
 };
 
-pub const TABLE: &str = "items";
-pub const TABLE_WITH_PARTITIONS: &str = "partitions";
-pub const INDEX: &str = "a";
+pub(crate) const TABLE: &str = "items";
+pub(crate) const TABLE_WITH_PARTITIONS: &str = "partitions";
+pub(crate) const INDEX: &str = "a";
 
 /// The test `metering` of the state machine generates the operations of these methods.
 const METERED_METHODS: [&str; 10] =
@@ -21,7 +21,7 @@ const METERED_METHODS: [&str; 10] =
 
 /// A request without its prefix. That of a watch is the content of `begin`.
 #[derive(Clone)]
-pub struct Call {
+pub(crate) struct Call {
     pub method: String,
     pub name: String,
     pub message: Vec<u8>,
@@ -36,7 +36,7 @@ macro_rules! variants {
 }
 
 /// Each pair of variants, for each method of `KV` that is not metered. `token` is that of an early watch.
-pub fn calls(token: &Bytes) -> Vec<Call> {
+pub(crate) fn calls(token: &Bytes) -> Vec<Call> {
     let files = FileDescriptorSet::decode(proto::FILE_DESCRIPTOR_SET).unwrap().file;
     let service = files.iter().flat_map(|file| &file.service).find(|service| service.name() == "KV").unwrap();
     let mut calls = Vec::new();

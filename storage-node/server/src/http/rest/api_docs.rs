@@ -19,7 +19,7 @@ use super::problem::{Kind, MEDIA_TYPE, Problem};
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Problem)]
 #[serde(rename_all = "camelCase")]
-pub struct ProblemView {
+pub(crate) struct ProblemView {
     /// The type of the problem, as a stable identifier for programs.
     #[schema(format = "uri-reference")]
     pub r#type: String,
@@ -49,7 +49,8 @@ pub struct ProblemView {
 /// The key in the path.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct KeyInPath {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct KeyInPath {
     /// The key, percent-encoded: `%2F` is a slash, `%FF` the byte 255.
     #[param(min_length = 1)]
     pub key: String,
@@ -58,7 +59,8 @@ pub struct KeyInPath {
 /// The key in the query.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct KeyInQuery {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct KeyInQuery {
     /// The key, percent-encoded. Either `key` or `key64` is required.
     #[param(min_length = 1)]
     pub key: Option<String>,
@@ -70,7 +72,8 @@ pub struct KeyInQuery {
 /// The selection of parts of a value.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct PathsInQuery {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct PathsInQuery {
     /// Return only the part of a JSON value at this path, such as `$.address.city` (RFC 9535,
     /// without descendant segments, filters, slices and unions). The parameter may be repeated: the
     /// value is then an object with a member for each path that exists in it.
@@ -81,7 +84,8 @@ pub struct PathsInQuery {
 /// The consistency of a read.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct ConsistencyParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct ConsistencyParams {
     /// Allow a stale read: any replica may respond, possibly with an older value.
     pub stale: Option<bool>,
 }
@@ -89,7 +93,8 @@ pub struct ConsistencyParams {
 /// Reading all pages from one snapshot.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct Snapshot {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct Snapshot {
     /// Read all pages from one snapshot of each partition. The value is the lifetime of the
     /// snapshot in seconds, counted from the first page.
     #[param(minimum = 0.001, maximum = 300)]
@@ -99,7 +104,8 @@ pub struct Snapshot {
 /// The default time to live of the keys in a request.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct Ttl {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct Ttl {
     /// The time to live in seconds, with a precision of one millisecond, for keys without a `ttl`
     /// in the body.
     #[param(minimum = 0.001, maximum = 3_153_600_000.0_f64)]
@@ -109,7 +115,8 @@ pub struct Ttl {
 /// A write that keeps the expiry of its key.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
-pub struct KeepTtl {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct KeepTtl {
     /// Keep the current expiry of the key. A new key does not expire.
     pub keep_ttl: Option<bool>,
 }
@@ -117,7 +124,8 @@ pub struct KeepTtl {
 /// The atomicity of a batch.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct Atomic {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct Atomic {
     /// Apply either all operations or none. All keys must be in the same slot, unless the table
     /// allows any keys.
     pub atomic: Option<bool>,
@@ -126,7 +134,8 @@ pub struct Atomic {
 /// The headers of conditional requests.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Header)]
-pub struct ConditionHeaders {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct ConditionHeaders {
     /// `*`: the key must exist. `"7"`: its version must be 7.
     #[param(rename = "If-Match", example = "\"7\"")]
     pub if_match: Option<String>,
@@ -138,7 +147,8 @@ pub struct ConditionHeaders {
 /// The header of requests that may be retried.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Header)]
-pub struct IdempotencyKeyHeader {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct IdempotencyKeyHeader {
     /// Makes the request safe to retry for ten minutes: a repeated request with the same key is
     /// executed only once, and gets the same response.
     #[param(rename = "Idempotency-Key", min_length = 1, max_length = 255, pattern = "^[!-~]+$")]
@@ -345,7 +355,7 @@ fn responses_for(kinds: &[&[Kind]]) -> BTreeMap<String, RefOr<utoipa::openapi::R
 }
 
 /// The pages that explain the problem types, at their URIs.
-pub fn routes() -> Router {
+pub(crate) fn routes() -> Router {
     Router::new().route("/problems", get(all_problems)).route("/problems/{name}", get(one_problem))
 }
 

@@ -33,7 +33,7 @@ use crate::http::connection::MemoryAccount;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = OperationType)]
-pub enum OperationType {
+pub(crate) enum OperationType {
     /// Read a key.
     Get,
     /// Write a key.
@@ -48,7 +48,7 @@ pub enum OperationType {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = BatchOperation)]
-pub struct OperationInput<'a> {
+pub(crate) struct OperationInput<'a> {
     op: OperationType,
     /// The key, if it is UTF-8. Otherwise use `key64`.
     #[schema(min_length = 1)]
@@ -82,7 +82,8 @@ pub struct OperationInput<'a> {
 #[derive(Debug, ToSchema)]
 #[schema(as = Batch)]
 #[serde(untagged)]
-pub enum BatchInput<'a> {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) enum BatchInput<'a> {
     /// Keys and their new values.
     Values(std::collections::HashMap<String, serde_json::Value>),
     /// Operations.
@@ -91,7 +92,7 @@ pub enum BatchInput<'a> {
 
 /// The result of one operation in a batch.
 #[derive(Debug, Default, Serialize, ToSchema)]
-pub struct BatchResult {
+pub(crate) struct BatchResult {
     /// The HTTP status that the operation would have had as a single request.
     pub status: u16,
     /// The key, if it is UTF-8.
@@ -125,13 +126,13 @@ pub struct BatchResult {
 /// The results of a batch.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = BatchResponse)]
-pub struct BatchResponse {
+pub(crate) struct BatchResponse {
     /// One result for each operation, in the same order.
     pub results: Vec<BatchResult>,
 }
 
 /// The routes, relative to a table.
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(batch))
 }
 

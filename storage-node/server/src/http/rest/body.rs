@@ -28,7 +28,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The media type of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Media {
+pub(crate) enum Media {
     /// JSON, also if there is no `Content-Type`.
     Json,
     /// The raw bytes of a value.
@@ -38,7 +38,7 @@ pub enum Media {
 impl Media {
     /// Reads the media type from the headers. `application/x-www-form-urlencoded` counts as JSON,
     /// because `curl -d` sends it with any data.
-    pub fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
         let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(Self::Json) };
         let text = given.to_str().unwrap_or_default();
         let essence = text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -56,7 +56,7 @@ impl Media {
     }
 
     /// Rejects all media types but JSON.
-    pub fn require_json(headers: &HeaderMap) -> Result<(), Problem> {
+    pub(crate) fn require_json(headers: &HeaderMap) -> Result<(), Problem> {
         match Self::from_headers(headers)? {
             Self::Json => Ok(()),
             Self::Bytes => {
@@ -67,12 +67,12 @@ impl Media {
 }
 
 /// Reads a body of at most `most` bytes, and reserves its memory in the connection's account.
-pub async fn read(parts: &Parts, body: Body, max_bytes: usize) -> Result<Bytes, Problem> {
+pub(crate) async fn read(parts: &Parts, body: Body, max_bytes: usize) -> Result<Bytes, Problem> {
     read_with_timeout(parts, body, max_bytes, IDLE_TIMEOUT, None).await
 }
 
 /// As [`read`], for a write to a table. A large body first waits for the table's share.
-pub async fn read_for(
+pub(crate) async fn read_for(
     api: &Api,
     table: &str,
     parts: &Parts,
@@ -91,7 +91,7 @@ pub async fn read_for(
 }
 
 /// Rejects a large body for a key that the caller may not write, before it is read.
-pub fn check_write(api: &Api, table: &str, key: &[u8], parts: &Parts) -> Result<(), Problem> {
+pub(crate) fn check_write(api: &Api, table: &str, key: &[u8], parts: &Parts) -> Result<(), Problem> {
     if announced_bytes(parts) < MIN_SHARED_BYTES {
         return Ok(());
     }
@@ -147,13 +147,13 @@ async fn read_with_timeout(
 }
 
 /// Reserves more memory for a request, until it has a response.
-pub fn reserve(parts: &Parts, bytes: usize) -> Result<(), Problem> {
+pub(crate) fn reserve(parts: &Parts, bytes: usize) -> Result<(), Problem> {
     let Some(account) = parts.extensions.get::<MemoryAccount>() else { return Ok(()) };
     account.grow(bytes).map_err(|error| memory_limit_reached(&error))
 }
 
 /// The problem for a request that exceeds the memory limit for connections.
-pub fn memory_limit_reached(error: &crate::connections::MemoryLimitReached) -> Problem {
+pub(crate) fn memory_limit_reached(error: &crate::connections::MemoryLimitReached) -> Problem {
     Failure::new(Reason::MemoryLimit, error.to_string()).into()
 }
 

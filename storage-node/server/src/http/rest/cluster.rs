@@ -11,17 +11,17 @@ use super::api_docs::ClusterReadProblems;
 use super::url::Query;
 use super::{Api, ApiResult, json};
 
-pub mod backups;
-pub mod events;
-pub mod metrics;
-pub mod moves;
-pub mod nodes;
-pub mod partitions;
-pub mod settings;
-pub mod slow_operations;
-pub mod top;
+pub(crate) mod backups;
+pub(crate) mod events;
+pub(crate) mod metrics;
+pub(crate) mod moves;
+pub(crate) mod nodes;
+pub(crate) mod partitions;
+pub(crate) mod settings;
+pub(crate) mod slow_operations;
+pub(crate) mod top;
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(status))
         .routes(routes!(leader))

@@ -29,7 +29,7 @@ const ARGUMENT_BYTES: usize = 128;
 /// A Redis command.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct CommandInput<'a> {
+pub(crate) struct CommandInput<'a> {
     /// The name of the command, and its arguments: strings or numbers.
     #[serde(borrow)]
     #[schema(value_type = Vec<serde_json::Value>)]
@@ -46,7 +46,7 @@ struct ArgumentCount {
 }
 
 /// The routes, relative to a table.
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(command))
 }
 

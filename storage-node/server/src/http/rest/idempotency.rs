@@ -10,10 +10,10 @@ use router::check_request_id;
 
 use super::problem::Problem;
 
-pub const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+pub(crate) const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The request id of a write. Empty: it has no idempotency key.
-pub fn request_id(parts: &Parts) -> Result<String, Problem> {
+pub(crate) fn request_id(parts: &Parts) -> Result<String, Problem> {
     let Some(key) = parts.headers.get(HEADER) else { return Ok(String::new()) };
     check_request_id(key.as_bytes(), "the Idempotency-Key")?;
     Ok(String::from_utf8_lossy(key.as_bytes()).into_owned())

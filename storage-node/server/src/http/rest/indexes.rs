@@ -28,7 +28,7 @@ use super::{Api, ApiResult, json};
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewIndex)]
-pub struct IndexInput {
+pub(crate) struct IndexInput {
     /// The JSON path of the indexed values, such as `$.address.city` or `$.tags[*]`.
     #[schema(min_length = 1, max_length = 1024)]
     path: String,
@@ -46,7 +46,7 @@ pub struct IndexInput {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NamedIndex)]
-pub struct NamedIndexInput {
+pub(crate) struct NamedIndexInput {
     /// The name of the index.
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_][A-Za-z0-9_-]*$")]
     name: String,
@@ -65,7 +65,7 @@ pub struct NamedIndexInput {
 
 /// All indexes of a table.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Indexes {
+pub(crate) struct Indexes {
     /// The indexes, in the order of their creation.
     pub indexes: Vec<IndexView>,
 }
@@ -73,7 +73,8 @@ pub struct Indexes {
 /// The index in the path.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct IndexInPath {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct IndexInPath {
     /// The name of the index.
     #[param(min_length = 1, max_length = 64)]
     pub index: String,
@@ -83,7 +84,8 @@ pub struct IndexInPath {
 /// range `from`–`to` is allowed. Without any of them, the query returns the whole index.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
-pub struct QueryParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct QueryParams {
     /// Return items with this value, in the format of the index's type.
     pub equals: Option<String>,
     /// Return items with one of these values, separated by commas.
@@ -114,7 +116,7 @@ pub struct QueryParams {
 /// A page of query results.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = QueryPage)]
-pub struct QueryPage {
+pub(crate) struct QueryPage {
     /// The items, sorted by value and then by key.
     pub items: Vec<ItemView>,
     /// The number of items in this page or, with `count=true`, of all matching items.
@@ -129,7 +131,7 @@ pub struct QueryPage {
 /// The execution plan of a query page.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = QueryPlan)]
-pub struct QueryPlanView {
+pub(crate) struct QueryPlanView {
     /// The index that was used.
     pub index: IndexDefinition,
     /// The ranges of values that were scanned, in their order.
@@ -148,7 +150,7 @@ pub struct QueryPlanView {
 
 impl NamedIndexInput {
     /// Converts to the settings of the `Admin` service.
-    pub fn settings(self) -> IndexSettings {
+    pub(crate) fn settings(self) -> IndexSettings {
         let Self { name, path, r#type, unique, sparse } = self;
         let kind = IndexType::from(r#type);
         IndexSettings { id: 0, name, path, r#type: kind.into(), unique, sparse }
@@ -169,7 +171,7 @@ impl From<QueryPlan> for QueryPlanView {
     }
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list))
         .routes(routes!(describe, declare, drop_index))

@@ -33,7 +33,7 @@ use super::{Api, ApiResult, idempotency, json, prefers_bytes};
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Value)]
-pub struct ValueInput<'a> {
+pub(crate) struct ValueInput<'a> {
     /// The value, as any JSON. A string is stored as text. Other JSON is stored byte for byte.
     #[serde(borrow)]
     #[schema(value_type = serde_json::Value)]
@@ -50,7 +50,7 @@ pub struct ValueInput<'a> {
 
 /// The result of a write.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Written {
+pub(crate) struct Written {
     /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -63,7 +63,8 @@ pub struct Written {
 
 /// The result of a delete.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Deleted {
+#[expect(clippy::struct_field_names, reason = "these are the names in the JSON")]
+pub(crate) struct Deleted {
     /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -75,7 +76,7 @@ pub struct Deleted {
 }
 
 /// The routes, relative to a table.
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(get_by_path, put_by_path, patch::patch_by_path, delete_by_path))
         .routes(routes!(get_by_query, put_by_query, patch::patch_by_query, delete_by_query))

@@ -26,13 +26,13 @@ use crate::http::connection::{AccountedBody, MemoryAccount};
 use crate::http::session;
 
 /// The header with the request ID, which also appears in the logs.
-pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const MAX_ID_LEN: usize = 128;
 /// The memory of a gzip compressor.
 const COMPRESSOR_BYTES: usize = 384 << 10;
 
 /// Adds the middleware to a router.
-pub fn with_middleware(router: Router, origins: &CorsOrigins) -> Router {
+pub(crate) fn with_middleware(router: Router, origins: &CorsOrigins) -> Router {
     let allowed = Arc::new(origins.clone());
     router
         .layer(middleware::from_fn(with_memory_accounting))
@@ -76,7 +76,7 @@ fn valid_id(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Reserves the memory of the response in the connection's account until it is sent.
-pub async fn with_memory_accounting(request: Request, next: Next) -> Response {
+pub(crate) async fn with_memory_accounting(request: Request, next: Next) -> Response {
     let account = request.extensions().get::<MemoryAccount>().cloned();
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
     let response = next.run(request).await;

@@ -40,7 +40,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 struct Document;
 
 /// All routes with their documentation.
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     let of_keys = || {
         OpenApiRouter::new()
             .merge(keys::routes())
@@ -60,7 +60,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 }
 
 /// The routes of the document and of the page.
-pub fn pages(document: OpenApi) -> Router {
+pub(crate) fn pages(document: OpenApi) -> Router {
     let document = add_derived_operations(document);
     // Serializing constants cannot fail; a test covers it.
     let document = Bytes::from(document.to_json().unwrap_or_default());

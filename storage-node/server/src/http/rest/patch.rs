@@ -32,7 +32,7 @@ const JSON_PATCH: &str = "application/json-patch+json";
         PatchProblems,
     )
 )]
-pub async fn patch_by_path(api: Api, request: Request) -> ApiResult {
+pub(crate) async fn patch_by_path(api: Api, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
     Query::parse(&parts, &[])?;
     let key = url::key_in(url::full_path(&parts))?;
@@ -49,7 +49,7 @@ pub async fn patch_by_path(api: Api, request: Request) -> ApiResult {
         PatchProblems,
     )
 )]
-pub async fn patch_by_query(api: Api, request: Request) -> ApiResult {
+pub(crate) async fn patch_by_query(api: Api, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
     let key = Query::parse(&parts, &["key", "key64"])?.key()?;
     patch(&api, &parts, body, key).await

@@ -6,12 +6,12 @@ use axum::response::{IntoResponse, Response};
 use proto::v1::{Failure, Limit, Reason, error_detail::Detail};
 use serde_json::{Map, Value};
 
-pub use kind::Kind;
+pub(crate) use kind::Kind;
 
 mod kind;
 
 /// The media type of a problem.
-pub const MEDIA_TYPE: &str = "application/problem+json";
+pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
 
 /// REST clients do not follow redirects between nodes. They retry after this time.
 const REDIRECT_DELAY_MS: u64 = 100;
@@ -31,7 +31,7 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem of a type, with a sentence about this occurrence.
-    pub fn new(kind: impl Into<Kind>, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: impl Into<Kind>, detail: impl Into<String>) -> Self {
         Self {
             kind: kind.into(),
             detail: detail.into(),
@@ -42,18 +42,18 @@ impl Problem {
     }
 
     /// The request is invalid.
-    pub fn invalid(detail: impl Into<String>) -> Self {
+    pub(crate) fn invalid(detail: impl Into<String>) -> Self {
         Self::new(Reason::InvalidRequest, detail)
     }
 
     /// The key does not exist.
-    pub fn no_such_key() -> Self {
+    pub(crate) fn no_such_key() -> Self {
         Self::new(Reason::NoSuchKey, "there is no such key in this table")
     }
 
     /// A condition was not met, so nothing was changed. `version` is the current version of the
     /// key, 0 if it does not exist.
-    pub fn condition_not_met(version: u64) -> Self {
+    pub(crate) fn condition_not_met(version: u64) -> Self {
         let detail = match version {
             0 => "the condition is not met: the key does not exist".to_owned(),
             version => format!("the condition is not met: the version of the key is {version}"),
@@ -65,38 +65,38 @@ impl Problem {
     /// A change was made, but reading the new state failed. The plain error would make clients
     /// retry the change.
     #[must_use]
-    pub fn after_change(self) -> Self {
+    pub(crate) fn after_change(self) -> Self {
         let detail = format!("the change was made, but the new state cannot be read: {}", self.detail);
         Self::new(Reason::OutcomeUnknown, detail)
     }
 
     /// A limit is exceeded by an unknown amount.
-    pub fn over_limit(what: Limit, limit: u64) -> Self {
+    pub(crate) fn over_limit(what: Limit, limit: u64) -> Self {
         let detail = format!("the {} exceeds the limit of {limit}", what.description());
         Self::new(Reason::OverLimit, detail).with("what", what.name()).with("limit", limit)
     }
 
     /// Adds a member to those of the RFC.
     #[must_use]
-    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+    pub(crate) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.members.insert(name.to_owned(), value.into());
         self
     }
 
     /// Adds a member that is already serialized as JSON.
     #[must_use]
-    pub fn with_serialized(self, name: &'static str, json: String) -> Self {
+    pub(crate) fn with_serialized(self, name: &'static str, json: String) -> Self {
         Self { serialized_member: Some((name, json)), ..self }
     }
 
     /// Removes the retry delay, because a retry cannot succeed.
     #[must_use]
-    pub fn without_retry(self) -> Self {
+    pub(crate) fn without_retry(self) -> Self {
         Self { retry_after_ms: None, ..self }
     }
 
     /// The response body.
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let mut text = self.to_json().to_string();
         if let Some((name, json)) = &self.serialized_member {
             text.pop();
@@ -106,7 +106,7 @@ impl Problem {
     }
 
     /// The problem as a JSON object, without the member that is already serialized.
-    pub fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let mut object = self.members.clone();
         object.insert("type".to_owned(), self.kind.type_uri().into());
         object.insert("title".to_owned(), self.kind.title().into());

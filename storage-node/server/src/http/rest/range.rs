@@ -17,7 +17,8 @@ use super::{Api, ApiResult, json};
 /// The parameters of a scan.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
-pub struct RangeParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct RangeParams {
     /// The start of the range, inclusive and percent-encoded. Default: the first key.
     pub start_key: Option<String>,
     /// The end of the range, exclusive. Default: after the last key.
@@ -42,7 +43,7 @@ pub struct RangeParams {
 
 /// A page of items.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Page {
+pub(crate) struct Page {
     /// The items, sorted by the bytes of their keys.
     pub items: Vec<ItemView>,
     /// The number of items in this page.
@@ -52,7 +53,7 @@ pub struct Page {
 }
 
 /// The routes, relative to a table.
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(range))
 }
 

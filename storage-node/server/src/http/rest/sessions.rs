@@ -23,7 +23,7 @@ use crate::http::session;
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Session)]
 #[serde(rename_all = "camelCase")]
-pub struct SessionView {
+pub(crate) struct SessionView {
     /// The name of the user; null if the client is anonymous.
     pub user: Option<String>,
     /// Whether the cluster has users, so that one can log in.
@@ -35,7 +35,7 @@ pub struct SessionView {
 /// Rights on a table, or on the keys with a prefix.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Grant)]
-pub struct GrantView {
+pub(crate) struct GrantView {
     /// The name of the table; null for all tables.
     pub table: Option<String>,
     /// Whether the rights apply to a part of the keys only.
@@ -54,7 +54,7 @@ impl From<&Grant> for GrantView {
     }
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(current, log_in, log_out))
 }
 

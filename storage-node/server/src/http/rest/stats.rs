@@ -15,7 +15,8 @@ use super::{Api, ApiResult, json};
 /// The parameters of the statistics.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct StatsParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct StatsParams {
     /// Count all keys, also in large partitions. This reads the whole table.
     pub exact: Option<bool>,
 }
@@ -23,13 +24,14 @@ pub struct StatsParams {
 /// The parameters of the description of a table.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct DescribeParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct DescribeParams {
     /// `false` leaves out the list of partitions. Default: `true`.
     pub partitions: Option<bool>,
 }
 
 /// The routes, relative to a table.
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(stats))
 }
 
@@ -49,7 +51,7 @@ async fn stats(api: Api, request: Request) -> ApiResult {
 }
 
 /// Responds with a table and the statistics of its partitions.
-pub async fn describe(api: &Api, name: String, counting: KeyCounting, query: &Query) -> ApiResult {
+pub(crate) async fn describe(api: &Api, name: String, counting: KeyCounting, query: &Query) -> ApiResult {
     let with_partitions = query.parsed("partitions", "true or false")?.unwrap_or(true);
     let request = DescribeTableRequest { name, count_keys: counting.into() };
     let mut shown = StatsView::new(api.admin(request).await?, &api.node_names()?);

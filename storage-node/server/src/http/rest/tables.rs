@@ -27,7 +27,7 @@ mod constraints;
 mod history;
 
 /// The maximum body size of administrative requests.
-pub const MAX_ADMIN_BODY_BYTES: usize = 64 << 10;
+pub(crate) const MAX_ADMIN_BODY_BYTES: usize = 64 << 10;
 /// The maximum body size of requests that may include a JSON Schema.
 const MAX_TABLE_BODY_BYTES: usize = MAX_ADMIN_BODY_BYTES + 2 * json::schema::MAX_SCHEMA_BYTES;
 
@@ -35,7 +35,7 @@ const MAX_TABLE_BODY_BYTES: usize = MAX_ADMIN_BODY_BYTES + 2 * json::schema::MAX
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewTable)]
-pub struct TableInput {
+pub(crate) struct TableInput {
     /// The name: letters, digits, `.`, `_` and `-`. It must not start with `.` or `-`.
     #[schema(min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9_][A-Za-z0-9._-]*$")]
     name: String,
@@ -88,7 +88,7 @@ pub struct TableInput {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TableChange)]
-pub struct TableChangeInput {
+pub(crate) struct TableChangeInput {
     /// The default time to live of new items in seconds; 0 if they must not expire.
     #[schema(minimum = 0, maximum = 3_153_600_000.0_f64)]
     ttl: Option<f64>,
@@ -128,13 +128,14 @@ pub struct TableChangeInput {
 /// The table in the path.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct TableInPath {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct TableInPath {
     /// The name of the table.
     #[param(min_length = 1, max_length = 128)]
     pub table: String,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(describe, alter, drop_table))
 }
 

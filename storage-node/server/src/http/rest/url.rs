@@ -21,7 +21,7 @@ pub const BASE64_URL: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// The full path of the request, including the prefixes that nested routers strip.
-pub fn full_path(parts: &Parts) -> &str {
+pub(crate) fn full_path(parts: &Parts) -> &str {
     parts.extensions.get::<OriginalUri>().map_or_else(|| parts.uri.path(), |original| original.0.path())
 }
 
@@ -37,7 +37,7 @@ pub fn key_in(path: &str) -> Result<Bytes, Problem> {
 }
 
 /// Decodes a path segment that must be UTF-8, such as the name of a node.
-pub fn segment_text(segment: &str, what: &str) -> Result<String, Problem> {
+pub(crate) fn segment_text(segment: &str, what: &str) -> Result<String, Problem> {
     String::from_utf8(decode(segment, what)?)
         .map_err(|_| Problem::invalid(format!("the {what} in the path is not UTF-8")))
 }
@@ -91,13 +91,13 @@ impl Query {
     }
 
     /// Returns a parameter as bytes.
-    pub fn bytes(&self, name: &str) -> Option<Bytes> {
+    pub(crate) fn bytes(&self, name: &str) -> Option<Bytes> {
         let found = self.parameters.iter().find(|(other, _)| other == name);
         found.map(|(_, value)| Bytes::copy_from_slice(value))
     }
 
     /// Returns a parameter that must be UTF-8.
-    pub fn text(&self, name: &str) -> Result<Option<String>, Problem> {
+    pub(crate) fn text(&self, name: &str) -> Result<Option<String>, Problem> {
         self.bytes(name)
             .map(|bytes| String::from_utf8(bytes.into()))
             .transpose()
@@ -120,7 +120,7 @@ impl Query {
     }
 
     /// Returns the parameter `limit`, a number of `items`. Without it, the request is for `default`.
-    pub fn limit<T>(&self, items: &str, default: &str) -> Result<Option<T>, Problem>
+    pub(crate) fn limit<T>(&self, items: &str, default: &str) -> Result<Option<T>, Problem>
     where
         T: std::str::FromStr + Default + PartialEq,
     {
@@ -138,7 +138,7 @@ impl Query {
     }
 
     /// Returns the bytes of a parameter in base64url.
-    pub fn base64(&self, name: &str) -> Result<Option<Bytes>, Problem> {
+    pub(crate) fn base64(&self, name: &str) -> Result<Option<Bytes>, Problem> {
         let Some(text) = self.bytes(name) else { return Ok(None) };
         let decoded = BASE64_URL.decode(text);
         decoded

@@ -21,7 +21,7 @@ const MAX_TTL_SECONDS: f64 = 3_153_600_000.0;
 /// The encoding of a JSON string that is not stored as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Encoding {
+pub(crate) enum Encoding {
     /// The string is base64 with padding. The decoded bytes are stored.
     Base64,
     /// The string is stored as JSON, with its quotes.
@@ -30,7 +30,7 @@ pub enum Encoding {
 
 /// A value in its stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredValue {
+pub(crate) struct StoredValue {
     pub bytes: Bytes,
     /// The type of the content.
     pub content: ContentKind,
@@ -39,7 +39,7 @@ pub struct StoredValue {
 /// An item.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Item)]
-pub struct ItemView {
+pub(crate) struct ItemView {
     /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -68,7 +68,7 @@ pub struct ItemView {
 /// A collection. Its elements are read with commands.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Collection)]
-pub struct CollectionView {
+pub(crate) struct CollectionView {
     /// `hash`, `list`, `set`, `sorted_set` or `stream`.
     #[serde(rename = "type")]
     pub kind: String,
@@ -82,7 +82,7 @@ fn is_zero(version: &u64) -> bool {
 }
 
 /// Converts an item, with or without its value.
-pub fn item_view(item: &Item, with_value: bool) -> ItemView {
+pub(crate) fn item_view(item: &Item, with_value: bool) -> ItemView {
     let (key, key64) = key_members(&item.key);
     let content = item.content();
     let collection = content
@@ -97,7 +97,7 @@ pub fn item_view(item: &Item, with_value: bool) -> ItemView {
 
 /// Converts an item whose value may be the result of paths. It has no value if no path exists in
 /// it. The result of a path is always JSON, so it needs no `encoding`.
-pub fn partial_item_view(item: &Item, with_value: bool, by_path: bool) -> ItemView {
+pub(crate) fn partial_item_view(item: &Item, with_value: bool, by_path: bool) -> ItemView {
     let shown = item_view(item, with_value && !(by_path && item.value.is_empty()));
     let encoding = shown.encoding.filter(|encoding| !by_path || *encoding != Encoding::Json);
     ItemView { encoding, ..shown }
@@ -125,7 +125,7 @@ fn value_members(item: &Item) -> (Option<Box<RawValue>>, Option<Encoding>) {
 }
 
 /// Converts a value from a request to its stored form.
-pub fn store(value: &RawValue, encoding: Option<Encoding>) -> Result<StoredValue, Problem> {
+pub(crate) fn store(value: &RawValue, encoding: Option<Encoding>) -> Result<StoredValue, Problem> {
     let text = is_string(value).then(|| serde_json::from_str::<String>(value.get()));
     match (text.transpose().map_err(bad_json)?, encoding) {
         (_, Some(Encoding::Json)) | (None, None) => Ok(StoredValue {
@@ -148,7 +148,7 @@ fn is_string(json: &RawValue) -> bool {
 }
 
 /// Converts a time to live from seconds to milliseconds.
-pub fn ttl_ms(seconds: f64) -> Result<u64, Problem> {
+pub(crate) fn ttl_ms(seconds: f64) -> Result<u64, Problem> {
     let is_valid = (0.001..=MAX_TTL_SECONDS).contains(&seconds);
     is_valid.then(|| (seconds * 1_000.0).round() as u64).ok_or_else(|| {
         Problem::invalid(format!(
@@ -159,7 +159,7 @@ pub fn ttl_ms(seconds: f64) -> Result<u64, Problem> {
 }
 
 /// Parses the lifetime of a read snapshot in milliseconds; 0 means no snapshot.
-pub fn snapshot_ms(query: &Query) -> Result<u64, Problem> {
+pub(crate) fn snapshot_ms(query: &Query) -> Result<u64, Problem> {
     let Some(seconds) = query.parsed::<f64>("snapshot", "a number of seconds")? else { return Ok(0) };
     let longest = read_snapshots::MAX_SNAPSHOT_TTL.as_secs_f64();
     let is_valid = (0.001..=longest).contains(&seconds);
@@ -171,7 +171,7 @@ pub fn snapshot_ms(query: &Query) -> Result<u64, Problem> {
 }
 
 /// Parses a JSON body.
-pub fn read_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
+pub(crate) fn read_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
     if is_too_deep(body) {
         let detail =
             format!("the JSON is nested more than {MAX_DEPTH} levels deep: store it as a string or as bytes");

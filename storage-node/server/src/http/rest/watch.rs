@@ -42,7 +42,8 @@ const LAST_EVENT_ID: &str = "last-event-id";
 /// The parameters of a watch.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
-pub struct WatchParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct WatchParams {
     /// Watch only this key, percent-encoded.
     #[param(min_length = 1)]
     pub key: Option<String>,
@@ -71,7 +72,7 @@ pub struct WatchParams {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Change)]
-pub struct ChangeView {
+pub(crate) struct ChangeView {
     /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -99,7 +100,7 @@ pub struct ChangeView {
 }
 
 /// The routes, relative to a table.
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(watch))
 }
 

@@ -14,7 +14,7 @@ use crate::resp::errors::CommandError;
 
 impl Session {
     /// Whether the caller may use this node. This refuses no command, so the audit log gets no line.
-    pub fn has_access(&mut self) -> bool {
+    pub(crate) fn has_access(&mut self) -> bool {
         self.identify().is_ok() && self.check_policy().is_ok()
     }
 

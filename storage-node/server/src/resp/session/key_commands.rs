@@ -60,7 +60,7 @@ impl Session {
     }
 
     /// Executes the current batch.
-    pub async fn execute_batch(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
+    pub(crate) async fn execute_batch(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
         while !self.batch.is_empty() {
             let target = Target {
                 operations: &self.server.operations,

@@ -40,7 +40,7 @@ const CHANNEL_COPIES: usize = 4;
 
 impl Session {
     /// Whether the client has subscriptions.
-    pub fn has_subscriptions(&self) -> bool {
+    pub(crate) fn has_subscriptions(&self) -> bool {
         self.subscriptions.table().is_some()
     }
 
@@ -226,7 +226,7 @@ impl Session {
 
     /// Waits for messages, keyspace notifications or invalidations, and encodes them. Cancel safe. The connection
     /// ends if it may have missed one, or if the caller has lost the right to a subscription, as in Redis.
-    pub async fn next_messages(&mut self, out: &mut BytesMut) -> Option<SharedPayload> {
+    pub(crate) async fn next_messages(&mut self, out: &mut BytesMut) -> Option<SharedPayload> {
         let caller = self.server.operations.caller();
         let invalidated = OptionFuture::from(self.tracking.as_deref().map(Tracking::wait));
         tokio::select! {

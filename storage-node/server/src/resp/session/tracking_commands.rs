@@ -84,14 +84,14 @@ impl Session {
     }
 
     /// Whether the command or transaction after a CLIENT CACHING has arrived.
-    pub fn must_end_caching(&self) -> bool {
+    pub(crate) fn must_end_caching(&self) -> bool {
         self.tracking.as_ref().is_some_and(|tracking| tracking.is_caching_given)
             && self.queue.is_none()
             && self.current_command() != Some("client")
     }
 
     /// Executes that command, and ends the effect of CLIENT CACHING.
-    pub async fn end_caching(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
+    pub(crate) async fn end_caching(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
         self.execute_batch(out).await?;
         if let Some(tracking) = &mut self.tracking {
             tracking.is_caching_given = false;
@@ -99,12 +99,12 @@ impl Session {
         Ok(())
     }
 
-    pub fn is_tracking(&self) -> bool {
+    pub(crate) fn is_tracking(&self) -> bool {
         self.tracking.is_some()
     }
 
     /// Encodes the invalidations that are due, or redirects them. They must follow the replies of all reads so far.
-    pub fn write_invalidations(&mut self, out: &mut BytesMut) {
+    pub(crate) fn write_invalidations(&mut self, out: &mut BytesMut) {
         // A redirected one would overtake the replies in the buffer.
         let Some(tracking) =
             self.tracking.as_ref().filter(|tracking| tracking.redirect.is_none() || out.is_empty())

@@ -24,33 +24,33 @@ use crate::resp::databases;
 
 /// The subscriptions of a connection that get keyspace notifications.
 #[derive(Debug, Clone, Default)]
-pub struct Notifications {
+pub(crate) struct Notifications {
     channels: BTreeSet<Bytes>,
     patterns: BTreeMap<Bytes, glob::Pattern>,
 }
 
-pub struct Notification {
+pub(crate) struct Notification {
     pub key: Bytes,
     pub event: Bytes,
 }
 
 /// What must be watched for a subscription.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Scope {
+pub(crate) struct Scope {
     /// None: a pattern matches any table.
     pub table: Option<String>,
     pub keys: WatchedKeys,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WatchedKeys {
+pub(crate) enum WatchedKeys {
     Key(Bytes),
     Prefix(Bytes),
 }
 
 /// Whether a subscription gets notifications. A pattern such as `*` does not, because a watch makes its table record
 /// the change history.
-pub fn gets_notifications(kind: SubscriptionKind, name: &Bytes) -> bool {
+pub(crate) fn gets_notifications(kind: SubscriptionKind, name: &Bytes) -> bool {
     Scope::of(kind, name).is_some()
 }
 
@@ -79,12 +79,12 @@ impl Scope {
 
 impl WatchedKeys {
     /// The prefix that the caller must be allowed to read.
-    pub fn prefix(&self) -> &[u8] {
+    pub(crate) fn prefix(&self) -> &[u8] {
         let (Self::Key(prefix) | Self::Prefix(prefix)) = self;
         prefix
     }
 
-    pub fn interest(&self, id: u64) -> Interest {
+    pub(crate) fn interest(&self, id: u64) -> Interest {
         let which = match self.clone() {
             Self::Key(key) => Which::Key(key),
             Self::Prefix(prefix) => Which::Prefix(prefix),
@@ -95,20 +95,20 @@ impl WatchedKeys {
 
 impl Notifications {
     /// The number of subscriptions.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.channels.len() + self.patterns.len()
     }
 
-    pub fn add_channel(&mut self, name: Bytes) {
+    pub(crate) fn add_channel(&mut self, name: Bytes) {
         self.channels.insert(name);
     }
 
-    pub fn add_pattern(&mut self, pattern: glob::Pattern) {
+    pub(crate) fn add_pattern(&mut self, pattern: glob::Pattern) {
         self.patterns.insert(pattern.source().clone(), pattern);
     }
 
     /// Returns whether there was such a subscription.
-    pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) -> bool {
+    pub(crate) fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) -> bool {
         match kind {
             SubscriptionKind::Channel => self.channels.remove(name),
             SubscriptionKind::Pattern => self.patterns.remove(name).is_some(),
@@ -116,18 +116,18 @@ impl Notifications {
         }
     }
 
-    pub fn scopes(&self) -> impl Iterator<Item = Scope> {
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = Scope> {
         let channels = self.channels.iter().filter_map(|name| Scope::of(SubscriptionKind::Channel, name));
         channels.chain(self.patterns.keys().filter_map(|name| Scope::of(SubscriptionKind::Pattern, name)))
     }
 
     /// The approximate steps of [`Self::messages`].
-    pub fn steps(&self, key: &[u8]) -> usize {
+    pub(crate) fn steps(&self, key: &[u8]) -> usize {
         self.patterns.values().map(|pattern| pattern.steps(key.len())).sum()
     }
 
     /// The messages that an event of a table causes.
-    pub fn messages(
+    pub(crate) fn messages(
         &self,
         table: &str,
         Notification { key, event }: &Notification,

@@ -24,7 +24,7 @@ use crate::resp::{RespServer, config, databases};
 /// The most tables with notifications for one connection.
 const MAX_TABLES: usize = 32;
 
-pub struct Notifier {
+pub(crate) struct Notifier {
     /// [`Self::update`] must follow a change.
     pub subscriptions: Notifications,
     server: RespServer,
@@ -38,7 +38,11 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    pub fn new(server: RespServer, memory: ConnectionMemory, own_table: Arc<str>) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        server: RespServer,
+        memory: ConnectionMemory,
+        own_table: Arc<str>,
+    ) -> Result<Self, Failure> {
         let map = server.operations.member()?.router.watch_map();
         Ok(Self {
             subscriptions: Notifications::default(),
@@ -51,7 +55,7 @@ impl Notifier {
     }
 
     /// Adapts the watches to the subscriptions.
-    pub fn update(&mut self) -> Result<(), Failure> {
+    pub(crate) fn update(&mut self) -> Result<(), Failure> {
         let mut wanted = self.wanted()?;
         self.watches.retain(|(table, _)| wanted.contains_key(table));
         for (table, watch) in &mut self.watches {
@@ -70,7 +74,7 @@ impl Notifier {
     }
 
     /// The same, and waits until all watches run. A database is created as by SELECT.
-    pub async fn start(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn start(&mut self) -> Result<(), Failure> {
         self.update()?;
         for (table, watch) in &mut self.watches {
             databases::find_or_create(&self.server, table).await?;
@@ -80,7 +84,7 @@ impl Notifier {
     }
 
     /// Waits until [`Self::write`] has notifications. After an error, some may be lost. Cancel safe.
-    pub async fn wait(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn wait(&mut self) -> Result<(), Failure> {
         let ready = loop {
             let watches = self.watches.iter_mut().map(|(_, watch)| watch.receive().boxed());
             let map = self.map.changed().map(|changed| changed.map_err(|_| failure::shutting_down())).boxed();
@@ -100,7 +104,7 @@ impl Notifier {
     }
 
     /// Encodes notifications for one time slice.
-    pub fn write(&mut self, version: Version, out: &mut BytesMut) {
+    pub(crate) fn write(&mut self, version: Version, out: &mut BytesMut) {
         let Some((table, watch)) = self.watches.last_mut() else { return };
         let flags = config::enabled_events(&self.server);
         let mut steps = StepCount::default();

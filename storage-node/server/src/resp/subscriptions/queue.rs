@@ -24,7 +24,7 @@ const SLOT_BYTES: usize = 2 * size_of::<QueuedPush>();
 const MIN_CAPACITY: usize = 16;
 
 /// The published messages for one connection.
-pub struct MessageQueue {
+pub(crate) struct MessageQueue {
     state: Mutex<QueueState>,
     /// The queue reserves its own memory, because it grows while its connection is blocked.
     memory: Arc<QueueMemory>,
@@ -34,14 +34,14 @@ pub struct MessageQueue {
 }
 
 /// What a subscriber gets without a request.
-pub enum Push {
+pub(crate) enum Push {
     Message(Message),
     /// Another connection has redirected it.
     Invalidation(Invalidation),
 }
 
 /// A message that has left the queue. A large one counts until its claim is dropped.
-pub struct QueuedPush {
+pub(crate) struct QueuedPush {
     pub push: Push,
     pub claim: Option<Claim>,
 }
@@ -58,24 +58,24 @@ struct QueueState {
 }
 
 impl MessageQueue {
-    pub fn new(caller: Caller, memory: MemoryReservation, kill: CancellationToken) -> Self {
+    pub(crate) fn new(caller: Caller, memory: MemoryReservation, kill: CancellationToken) -> Self {
         let state = QueueState { caller, messages: VecDeque::new(), bytes: 0, has_overflowed: false };
         let memory = Arc::new(QueueMemory(Mutex::new(memory)));
         Self { state: Mutex::new(state), memory, has_messages: Notify::new(), kill }
     }
 
     /// Changes the caller, and returns whether it is another one.
-    pub fn set_caller(&self, caller: &Caller) -> bool {
+    pub(crate) fn set_caller(&self, caller: &Caller) -> bool {
         std::mem::replace(&mut self.state.lock().caller, caller.clone()) != *caller
     }
 
     /// Returns false if the queue is full or the connection is closed.
-    pub fn add(&self, push: Push) -> bool {
+    pub(crate) fn add(&self, push: Push) -> bool {
         self.add_shared(push, None)
     }
 
     /// Takes the oldest message.
-    pub fn pop(&self) -> Option<QueuedPush> {
+    pub(crate) fn pop(&self) -> Option<QueuedPush> {
         let mut state = self.state.lock();
         let queued = state.messages.pop_front()?;
         state.bytes -= size_of::<Push>() + queued.push.bytes();
@@ -88,13 +88,13 @@ impl MessageQueue {
     }
 
     /// Takes the messages that are queued now.
-    pub fn take_all(&self) -> Vec<Push> {
+    pub(crate) fn take_all(&self) -> Vec<Push> {
         let count = self.state.lock().messages.len();
         (0..count).map_while(|_| Some(self.pop()?.push)).collect()
     }
 
     /// Waits until there is a message. Cancel safe.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         while self.is_empty() {
             self.has_messages.notified().await;
         }
@@ -172,7 +172,7 @@ impl QueuedPush {
 }
 
 impl Push {
-    pub fn into_reply(self, version: Version) -> Reply {
+    pub(crate) fn into_reply(self, version: Version) -> Reply {
         match self {
             Self::Message(message) => message_reply(message),
             Self::Invalidation(invalidation) => invalidation.into_reply(version),

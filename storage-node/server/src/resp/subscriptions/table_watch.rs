@@ -19,7 +19,7 @@ const WATCH_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a failed watch is resumed.
 const WATCH_RESTART_DELAY: Duration = Duration::from_millis(100);
 
-pub struct TableWatch {
+pub(crate) struct TableWatch {
     operations: Operations,
     /// It grows while the connection waits, and stays while that is blocked.
     memory: MemoryReservation,
@@ -43,7 +43,7 @@ enum State {
 
 impl TableWatch {
     /// A watch that starts with [`Self::start`] or [`Self::receive`].
-    pub fn new(operations: Operations, memory: MemoryReservation, table: String) -> Self {
+    pub(crate) fn new(operations: Operations, memory: MemoryReservation, table: String) -> Self {
         Self {
             operations,
             memory,
@@ -57,7 +57,7 @@ impl TableWatch {
     }
 
     /// Adapts the interests.
-    pub fn update(&mut self, wanted: BTreeSet<WatchedKeys>) -> Result<(), Failure> {
+    pub(crate) fn update(&mut self, wanted: BTreeSet<WatchedKeys>) -> Result<(), Failure> {
         if matches!(self.state, State::Starting(_)) && !self.interests.keys().eq(&wanted) {
             self.state = State::Stopped(Duration::ZERO);
         }
@@ -80,7 +80,7 @@ impl TableWatch {
     }
 
     /// Starts or resumes the watch, unless it runs. Cancel safe.
-    pub async fn start(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn start(&mut self) -> Result<(), Failure> {
         if let State::Stopped(delay) = self.state {
             self.state = State::Starting(self.begin_after(delay));
         }
@@ -93,7 +93,7 @@ impl TableWatch {
     }
 
     /// Waits until there is a notification. After an error, some may be lost. Cancel safe.
-    pub async fn receive(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn receive(&mut self) -> Result<(), Failure> {
         while self.changes.is_empty() {
             self.changes = VecDeque::new();
             self.reserve()?;
@@ -107,12 +107,12 @@ impl TableWatch {
     }
 
     /// The key of the next notification.
-    pub fn next_key(&self) -> Option<&Bytes> {
+    pub(crate) fn next_key(&self) -> Option<&Bytes> {
         self.changes.front().map(|change| &change.key)
     }
 
     /// Takes the next notification.
-    pub fn pop(&mut self) -> Option<Notification> {
+    pub(crate) fn pop(&mut self) -> Option<Notification> {
         let change = self.changes.front_mut()?;
         let Some(end) = change.event.iter().position(|byte| *byte == b' ') else {
             return self.changes.pop_front();

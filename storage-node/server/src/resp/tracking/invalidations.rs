@@ -15,12 +15,12 @@ const MAX_PENDING_BYTES: usize = 4 << 20;
 const PENDING_KEY_BYTES: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Invalidation {
+pub(crate) enum Invalidation {
     Key(Bytes),
     All,
 }
 
-pub struct Invalidations {
+pub(crate) struct Invalidations {
     pending: Mutex<PendingInvalidations>,
     has_pending: Notify,
 }
@@ -39,7 +39,7 @@ struct PendingKey {
 }
 
 impl Invalidation {
-    pub fn into_reply(self, version: Version) -> Reply {
+    pub(crate) fn into_reply(self, version: Version) -> Reply {
         let keys = match self {
             Self::Key(key) => Reply::Array(vec![Reply::Bulk(key)]),
             Self::All => Reply::Null,
@@ -52,12 +52,12 @@ impl Invalidation {
 }
 
 impl Invalidations {
-    pub fn new(memory: EvictableMemory) -> Self {
+    pub(crate) fn new(memory: EvictableMemory) -> Self {
         let pending = PendingInvalidations { keys: BTreeMap::new(), has_all: false, memory };
         Self { pending: Mutex::new(pending), has_pending: Notify::new() }
     }
 
-    pub fn add(&self, key: &[u8], revision: u64, cached_version: Option<u64>) {
+    pub(crate) fn add(&self, key: &[u8], revision: u64, cached_version: Option<u64>) {
         let mut pending = self.pending.lock();
         if pending.has_all {
             return;
@@ -75,18 +75,18 @@ impl Invalidations {
         self.has_pending.notify_one();
     }
 
-    pub fn add_all(&self) {
+    pub(crate) fn add_all(&self) {
         self.pending.lock().replace_by_all();
         self.has_pending.notify_one();
     }
 
     /// Whether requests need the memory of the keys.
-    pub fn must_evict(&self) -> bool {
+    pub(crate) fn must_evict(&self) -> bool {
         self.pending.lock().memory.must_evict()
     }
 
     /// Removes a key, if this write is its only change since the client has read it.
-    pub fn discard(&self, write: &KeyAccess) {
+    pub(crate) fn discard(&self, write: &KeyAccess) {
         let mut pending = self.pending.lock();
         if let Some(key) = pending.keys.get(&write.key)
             && key.cached_version == Some(write.version)
@@ -98,11 +98,11 @@ impl Invalidations {
     }
 
     /// Cancel safe.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         self.has_pending.notified().await;
     }
 
-    pub fn take(&self) -> Vec<Invalidation> {
+    pub(crate) fn take(&self) -> Vec<Invalidation> {
         let mut pending = self.pending.lock();
         pending.memory.release_all();
         let keys = std::mem::take(&mut pending.keys).into_keys().map(Invalidation::Key);

@@ -5,39 +5,39 @@ use std::sync::Arc;
 
 use runtime::memory::{Holder, Pool, Reservation};
 
-pub struct EvictableMemory {
+pub(crate) struct EvictableMemory {
     pool: Arc<Pool>,
     reservation: Reservation,
 }
 
 impl EvictableMemory {
-    pub fn new(pool: &Arc<Pool>, holder: Holder) -> Self {
+    pub(crate) fn new(pool: &Arc<Pool>, holder: Holder) -> Self {
         Self { pool: Arc::clone(pool), reservation: pool.evictable().empty_reservation(holder) }
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.reservation.bytes()
     }
 
-    pub fn holder(&self) -> Holder {
+    pub(crate) fn holder(&self) -> Holder {
         self.reservation.holder()
     }
 
     /// Returns whether there was room.
-    pub fn grow(&mut self, bytes: usize) -> bool {
+    pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         !self.pool.must_evict() && self.reservation.resize(self.bytes() + bytes).is_ok()
     }
 
-    pub fn release(&mut self, bytes: usize) {
+    pub(crate) fn release(&mut self, bytes: usize) {
         self.reservation.force_resize(self.bytes() - bytes);
     }
 
-    pub fn release_all(&mut self) {
+    pub(crate) fn release_all(&mut self) {
         self.reservation.force_resize(0);
     }
 
     /// Whether requests need this memory.
-    pub fn must_evict(&self) -> bool {
+    pub(crate) fn must_evict(&self) -> bool {
         self.bytes() > 0 && self.pool.must_evict()
     }
 }

@@ -10,7 +10,7 @@ const MAX_PREFIXES: usize = 100;
 
 /// Which keys are tracked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     #[default]
     AllReads,
     /// The reads after CLIENT CACHING YES.
@@ -22,7 +22,7 @@ pub enum Mode {
 }
 
 #[derive(Debug, Default)]
-pub struct Options {
+pub(crate) struct Options {
     pub mode: Mode,
     pub skips_own_writes: bool,
     pub redirect: Option<u64>,
@@ -31,7 +31,7 @@ pub struct Options {
 }
 
 impl Options {
-    pub fn parse(words: &[Bytes], max_key_bytes: usize) -> Result<Self> {
+    pub(crate) fn parse(words: &[Bytes], max_key_bytes: usize) -> Result<Self> {
         let mut options = Self::default();
         let mut words = words.iter();
         while let Some(option) = words.next() {

@@ -27,7 +27,7 @@ const TRACKED_KEY_BYTES: usize = 208;
 /// The time to pass a change to one connection, in the steps of a pattern.
 const READER_STEPS: usize = 64;
 
-pub struct TrackedTable {
+pub(crate) struct TrackedTable {
     buckets: BucketCount,
     /// A client must not know which keys share a cell with its own.
     seed: u64,

@@ -41,11 +41,11 @@ use crate::node_for_tests::{self, TIMEOUT};
 use crate::resp::DEFAULT_TABLE;
 use crate::servers::{Listeners, Servers};
 
-pub const NODES: usize = 2;
-pub const PARTITIONS: usize = 2;
+pub(crate) const NODES: usize = 2;
+pub(crate) const PARTITIONS: usize = 2;
 /// The user may do everything with this table. In `default`, it has only the keys with the prefix [`OWN`].
-pub const OWN_TABLE: &str = "orders";
-pub const INDEX: &str = "names";
+pub(crate) const OWN_TABLE: &str = "orders";
+pub(crate) const INDEX: &str = "names";
 const OWN_TABLE_PARTITIONS: u32 = 8;
 const MEMORY_BYTES: usize = 512 << 20;
 /// Longer than the timers that release memory, and shorter than those that close a stalled connection.
@@ -60,7 +60,7 @@ thread_local! {
     static LONGEST_POLL: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     nodes: Vec<Arc<Node>>,
     servers: Vec<Servers>,
     runtime: Runtime,
@@ -71,7 +71,7 @@ pub struct Cluster {
 
 /// The memory of all nodes, or its change.
 #[derive(Debug, Clone, Copy)]
-pub struct Memory {
+pub(crate) struct Memory {
     pub heap: i64,
     pub gauges: i64,
 }
@@ -80,7 +80,7 @@ pub struct Memory {
 struct SingleThreadedStorage;
 
 impl Cluster {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         simulation::begin(1, network::NETWORK);
         let runtime = Builder::new_current_thread()
             .enable_all()
@@ -118,7 +118,7 @@ impl Cluster {
     }
 
     /// Runs the cluster until the work is done, and counts the allocations meanwhile.
-    pub fn run<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) fn run<T>(&self, work: impl Future<Output = T>) -> T {
         let mut output = None;
         let allocations =
             allocation_counter::measure(|| output = Some(self.runtime.block_on(Box::pin(work))));
@@ -127,25 +127,25 @@ impl Cluster {
         output.unwrap()
     }
 
-    pub fn sleep(&self, time: Duration) {
+    pub(crate) fn sleep(&self, time: Duration) {
         self.run(async { tokio::time::sleep(time).await });
     }
 
-    pub fn wait_until_quiet(&self) {
+    pub(crate) fn wait_until_quiet(&self) {
         self.sleep(QUIET_TIME);
     }
 
-    pub fn open(&self, node: usize, usage: &Use, reading: Reading) -> Connection {
+    pub(crate) fn open(&self, node: usize, usage: &Use, reading: Reading) -> Connection {
         self.run(async { Connection::open(node, &usage.request, reading) })
     }
 
     /// Sends the commands of another user. All must succeed.
-    pub fn write(&self, pipeline: &Pipeline) {
+    pub(crate) fn write(&self, pipeline: &Pipeline) {
         assert_eq!(self.try_write(pipeline), None);
     }
 
     /// The same, but returns the first error.
-    pub fn try_write(&self, pipeline: &Pipeline) -> Option<String> {
+    pub(crate) fn try_write(&self, pipeline: &Pipeline) -> Option<String> {
         self.run(async {
             let (mut from, mut to) = tokio::io::split(network::connect(&address(0, Protocol::Redis)));
             let mut replies = String::new();
@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     /// Gives `default` a quota below its size, and waits until writes are rejected.
-    pub fn exceed_quota(&self) {
+    pub(crate) fn exceed_quota(&self) {
         // The default history would be trimmed to the quota, and hide what is stored.
         let history = HistorySettings {
             keep: Keep::Bounded.into(),
@@ -187,7 +187,7 @@ impl Cluster {
     }
 
     /// The resume token of this moment, for `default`.
-    pub fn token(&self) -> Bytes {
+    pub(crate) fn token(&self) -> Bytes {
         let begin = BeginWatch { table: DEFAULT_TABLE.to_owned(), progress_ms: 1, ..BeginWatch::default() };
         let operations = self.operations();
         let router = &operations.member().unwrap().router;
@@ -197,24 +197,24 @@ impl Cluster {
         })
     }
 
-    pub fn memory(&self) -> Memory {
+    pub(crate) fn memory(&self) -> Memory {
         let is_counted = |labels: &str| !PARTS_OF_ROCKSDB.iter().any(|part| labels.contains(part));
         Memory { heap: self.heap.get(), gauges: self.sum("trilith_memory_used_bytes", is_counted) as i64 }
     }
 
     /// The open snapshots of the state databases.
-    pub fn snapshots(&self) -> u64 {
+    pub(crate) fn snapshots(&self) -> u64 {
         self.sum("trilith_state_snapshots", |_| true)
     }
 
     /// Each holder of read snapshots has at most one for each partition of its table.
-    pub fn snapshots_without_gauge(&self) -> u64 {
+    pub(crate) fn snapshots_without_gauge(&self) -> u64 {
         let holders = self.sum("trilith_snapshots_held", |_| true);
         self.snapshots().saturating_sub(holders * u64::from(OWN_TABLE_PARTITIONS))
     }
 
     /// The size of all keys and values in the state databases.
-    pub fn stored_bytes(&self) -> usize {
+    pub(crate) fn stored_bytes(&self) -> usize {
         let mut bytes = 0;
         for node in &self.nodes {
             let state = node.member().unwrap().router.groups().engine().pin();
@@ -228,7 +228,7 @@ impl Cluster {
     }
 
     /// The most processor time of one poll since the last call.
-    pub fn take_longest_poll(&self) -> Duration {
+    pub(crate) fn take_longest_poll(&self) -> Duration {
         self.wait_until_quiet();
         LONGEST_POLL.take()
     }
@@ -290,7 +290,7 @@ impl Sub for Memory {
     }
 }
 
-pub fn address(node: usize, protocol: Protocol) -> String {
+pub(crate) fn address(node: usize, protocol: Protocol) -> String {
     format!("{}-{node}:1", protocol.label())
 }
 

@@ -23,7 +23,7 @@ const MAX_RECORDED_BYTES: usize = 16 << 10;
 const WINDOW_BYTES: u32 = 16 << 10;
 
 #[derive(Debug, Clone)]
-pub enum Request {
+pub(crate) enum Request {
     /// The bytes of one or more requests.
     Plain(Protocol, Bytes),
     /// A call with these messages. If the client streams, it does not end its side.
@@ -31,14 +31,14 @@ pub enum Request {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reading {
+pub(crate) enum Reading {
     Always,
     /// A Redis client still reads until [`Connection::end_opening`], because its commands would not run otherwise.
     Never,
 }
 
 /// Dropping it closes the connection.
-pub struct Connection {
+pub(crate) struct Connection {
     protocol: Protocol,
     reading: Reading,
     transcript: Arc<Mutex<Transcript>>,
@@ -48,7 +48,7 @@ pub struct Connection {
 
 /// What a client has seen.
 #[derive(Debug)]
-pub struct Observation {
+pub(crate) struct Observation {
     /// The lines of Redis. For other protocols the keys, because events also have versions and tokens.
     pub messages: Vec<String>,
     /// What has arrived since the opening.
@@ -66,7 +66,7 @@ struct Transcript {
 }
 
 impl Connection {
-    pub fn open(node: usize, request: &Request, reading: Reading) -> Self {
+    pub(crate) fn open(node: usize, request: &Request, reading: Reading) -> Self {
         let protocol = match request {
             Request::Plain(protocol, _) => *protocol,
             Request::Grpc { .. } => Protocol::Grpc,
@@ -82,18 +82,18 @@ impl Connection {
         Self { protocol, reading, transcript, stop_reading, _task: task }
     }
 
-    pub fn end_opening(&self) {
+    pub(crate) fn end_opening(&self) {
         self.transcript.lock().bytes = 0;
         if self.reading == Reading::Never {
             self.stop_reading.cancel();
         }
     }
 
-    pub fn clear_transcript(&self) {
+    pub(crate) fn clear_transcript(&self) {
         self.transcript.lock().beginning.clear();
     }
 
-    pub fn observation(&self) -> Observation {
+    pub(crate) fn observation(&self) -> Observation {
         let transcript = self.transcript.lock();
         let text = String::from_utf8_lossy(&transcript.beginning);
         let mut messages: Vec<String> = match self.protocol {
@@ -198,7 +198,7 @@ impl Client {
 }
 
 /// The header of HTTP and gRPC for the user.
-pub fn authorization() -> String {
+pub(crate) fn authorization() -> String {
     format!("Basic {}", BASE64_STANDARD.encode(format!("{USER}:{SECRET}")))
 }
 

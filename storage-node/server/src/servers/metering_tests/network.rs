@@ -13,7 +13,7 @@ use runtime::seams::simulation::Network;
 use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, BufReader, DuplexStream, ReadBuf};
 use tokio::sync::{Mutex, mpsc};
 
-pub const NETWORK: Network =
+pub(crate) const NETWORK: Network =
     Network { open: |address| Box::pin(async move { Ok(Box::new(connect(&address)) as _) }) };
 
 /// The unread data of each direction.
@@ -28,13 +28,13 @@ struct Port(Mutex<mpsc::UnboundedReceiver<DuplexStream>>);
 
 struct AcceptedStream(BufReader<DuplexStream>);
 
-pub fn listen(address: String) -> Box<dyn Acceptor> {
+pub(crate) fn listen(address: String) -> Box<dyn Acceptor> {
     let (sender, receiver) = mpsc::unbounded_channel();
     PORTS.with_borrow_mut(|ports| ports.insert(address, sender));
     Box::new(Port(Mutex::new(receiver)))
 }
 
-pub fn connect(address: &str) -> DuplexStream {
+pub(crate) fn connect(address: &str) -> DuplexStream {
     let (client, server) = tokio::io::duplex(BUFFER_BYTES);
     // A node that stops has closed its ports. The client then reads the end of the stream.
     let _ = PORTS.with_borrow(|ports| ports[address].send(server));

@@ -49,7 +49,7 @@ const SHORT_LIVED_SUBCOMMANDS: [&str; 13] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Width {
+pub(crate) enum Width {
     /// One key with small values.
     Narrow,
     /// All keys of the user, and many names or ranges.
@@ -58,13 +58,13 @@ pub enum Width {
 
 /// Whose keys a use names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Subject {
+pub(crate) enum Subject {
     Own,
     Foreign,
     All,
 }
 
-pub struct Use {
+pub(crate) struct Use {
     pub name: String,
     pub request: Request,
     /// The gauges count caches with their maximum size, although the use does not fill them.
@@ -86,14 +86,14 @@ struct Commands {
 }
 
 /// All uses. `token` is the resume token of an earlier moment.
-pub fn generate(width: Width, subject: Subject, token: &Bytes) -> Vec<Use> {
+pub(crate) fn generate(width: Width, subject: Subject, token: &Bytes) -> Vec<Use> {
     let generator = Generator::new(width, subject, token);
     let redis = generator.redis().into_iter().map(|commands| commands.into_use(&[]));
     redis.chain(generator.grpc()).chain(generator.rest()).chain([generator.text()]).collect()
 }
 
 /// Uses that try to learn of foreign keys. Some name them in a table where the user may read all keys.
-pub fn probes(token: &Bytes) -> Vec<Use> {
+pub(crate) fn probes(token: &Bytes) -> Vec<Use> {
     let mut uses: Vec<_> = [Subject::Own, Subject::Foreign, Subject::All]
         .into_iter()
         .flat_map(|subject| generate(Width::Narrow, subject, token))
@@ -112,7 +112,7 @@ pub fn probes(token: &Bytes) -> Vec<Use> {
 }
 
 /// Many writes at once, to `default`. They grow the queues that the nodes have for each other.
-pub fn burst() -> Use {
+pub(crate) fn burst() -> Use {
     let put = |number| {
         let key = format!("{OWN}burst{number}").into();
         operation::Operation::Put(PutRequest { key, ..PutRequest::default() })
@@ -124,7 +124,7 @@ pub fn burst() -> Use {
 
 impl Use {
     /// Whether a client that reads has got what it has asked for.
-    pub fn is_served(&self, observation: &Observation) -> bool {
+    pub(crate) fn is_served(&self, observation: &Observation) -> bool {
         observation.error.is_none() && (!self.gets_events || observation.later_bytes > 0)
     }
 }

@@ -7,10 +7,10 @@ use sha2::{Digest as _, Sha256};
 use super::cluster::OWN_TABLE;
 
 /// The user may read the keys and channels of `default` with this prefix.
-pub const OWN: &str = "own/";
-pub const FOREIGN: &str = "other/";
+pub(crate) const OWN: &str = "own/";
+pub(crate) const FOREIGN: &str = "other/";
 /// The key and channel of narrow uses, without its prefix.
-pub const WATCHED_KEY: &str = "{a}key";
+pub(crate) const WATCHED_KEY: &str = "{a}key";
 
 const LARGE_VALUE_BYTES: usize = 128 << 10;
 /// The largest entry has one foreign value of this size, and many small keys of the user.
@@ -35,10 +35,10 @@ const TEMPLATES: [&[&str]; 10] = [
 
 /// Encoded Redis commands.
 #[derive(Default)]
-pub struct Pipeline(pub BytesMut);
+pub(crate) struct Pipeline(pub BytesMut);
 
 /// Items that fill several pages, in both tables.
-pub fn initial_items() -> Pipeline {
+pub(crate) fn initial_items() -> Pipeline {
     let mut pipeline = Pipeline::default();
     let value = value(LARGE_VALUE_BYTES);
     for number in 0..REPETITIONS {
@@ -50,7 +50,7 @@ pub fn initial_items() -> Pipeline {
 }
 
 /// Each template with a small value, for the keys with this prefix.
-pub fn small(prefix: &str) -> Pipeline {
+pub(crate) fn small(prefix: &str) -> Pipeline {
     let mut pipeline = Pipeline::default();
     for template in TEMPLATES {
         pipeline.add_template(template, &format!("{prefix}{{a}}"), &Bytes::from("small"));
@@ -60,7 +60,7 @@ pub fn small(prefix: &str) -> Pipeline {
 }
 
 /// Each template with a large value, for keys of both users in both partitions.
-pub fn large() -> Pipeline {
+pub(crate) fn large() -> Pipeline {
     let mut pipeline = Pipeline::default();
     let mut words = vec!["mset".into(), format!("{FOREIGN}{{a}}largest").into(), value(LARGEST_VALUE_BYTES)];
     words.extend((0..SMALL_KEYS).flat_map(|number| [format!("{OWN}{{a}}small{number}").into(), "1".into()]));
@@ -79,7 +79,7 @@ pub fn large() -> Pipeline {
 }
 
 /// Each single command of the templates many times, with its template as the name. It needs the keys of [`large`].
-pub fn repeated() -> impl Iterator<Item = (String, Pipeline)> {
+pub(crate) fn repeated() -> impl Iterator<Item = (String, Pipeline)> {
     let value = value(LARGE_VALUE_BYTES);
     TEMPLATES.into_iter().map(move |template| {
         let mut pipeline = Pipeline::default();
@@ -91,11 +91,11 @@ pub fn repeated() -> impl Iterator<Item = (String, Pipeline)> {
 }
 
 impl Pipeline {
-    pub fn add(&mut self, words: Vec<Bytes>) {
+    pub(crate) fn add(&mut self, words: Vec<Bytes>) {
         Reply::Array(words.into_iter().map(Reply::Bulk).collect()).write(Version::Resp2, &mut self.0);
     }
 
-    pub fn add_line(&mut self, line: &str) {
+    pub(crate) fn add_line(&mut self, line: &str) {
         self.add(line.split(' ').map(|word| word.to_owned().into()).collect());
     }
 

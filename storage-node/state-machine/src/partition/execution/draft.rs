@@ -107,7 +107,7 @@ pub(super) enum ItemChange {
 }
 
 impl Draft {
-    pub fn new(
+    pub(crate) fn new(
         progress: &Progress,
         settings: Option<&PartitionSettings>,
         constraint: ValueConstraint,
@@ -142,12 +142,12 @@ impl Draft {
     }
 
     /// Whether a write must know the item that it replaces. Otherwise a put reads nothing.
-    pub fn needs_replaced_items(&self) -> bool {
+    pub(crate) fn needs_replaced_items(&self) -> bool {
         self.has_tree_nodes_or_deadlines || self.keeps_before || self.indexes.has_active()
     }
 
     /// A tree node that has changed. The inner value is absent if it was removed.
-    pub fn tree_node(&self, key: &Bytes, number: u64) -> Option<&Option<Bytes>> {
+    pub(crate) fn tree_node(&self, key: &Bytes, number: u64) -> Option<&Option<Bytes>> {
         let id = (key.clone(), number);
         self.unit_tree_nodes
             .get(&id)
@@ -156,13 +156,13 @@ impl Draft {
     }
 
     /// Begins a unit.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.committed_counter = self.counter;
         self.indexes.begin();
         self.events.iter_mut().for_each(PendingEvents::clear);
     }
 
-    pub fn commit(&mut self) {
+    pub(crate) fn commit(&mut self) {
         self.indexes.commit();
         self.entry_size += std::mem::take(&mut self.unit_size);
         self.items.commit(&mut self.entry_size);
@@ -171,7 +171,7 @@ impl Draft {
         }
     }
 
-    pub fn roll_back(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         self.indexes.roll_back();
         self.items.roll_back();
         self.unit_tree_nodes.clear();
@@ -181,7 +181,7 @@ impl Draft {
     }
 
     /// Adds keyspace events to the next write of a key.
-    pub fn notify(&mut self, key: &Bytes, events: &str) {
+    pub(crate) fn notify(&mut self, key: &Bytes, events: &str) {
         if let Some(pending) = &mut self.events {
             pending.add(key, events);
             self.unit_size.logged += events.len() + 1;
@@ -189,7 +189,7 @@ impl Draft {
     }
 
     /// Adds a message with the next revision.
-    pub fn publish(&mut self, bucket: Bucket, message: ChannelMessage) -> MessagePosition {
+    pub(crate) fn publish(&mut self, bucket: Bucket, message: ChannelMessage) -> MessagePosition {
         self.counter += 1;
         self.unit_size.logged += MESSAGE_OVERHEAD_BYTES + message.channel.len() + message.payload.len();
         let position = MessagePosition { bucket: bucket.0.into(), revision: self.counter };
@@ -199,7 +199,7 @@ impl Draft {
 
     /// Changes a key, unless the table rejects that. See [`Draft::needs_replaced_items`] for `before`. In an
     /// update, the command has read that item. Other writes rarely keep any of it.
-    pub fn write(
+    pub(crate) fn write(
         &mut self,
         key: &Bytes,
         change: ItemChange,
@@ -248,7 +248,7 @@ impl Draft {
         Ok(())
     }
 
-    pub fn write_tree_node(
+    pub(crate) fn write_tree_node(
         &mut self,
         key: &Bytes,
         number: u64,
@@ -265,7 +265,7 @@ impl Draft {
     }
 
     /// The writes for the next entry. The last put of a collection has its tree nodes.
-    pub fn take_entry(&mut self, random: &dyn Fn() -> u64) -> Vec<ItemWrite> {
+    pub(crate) fn take_entry(&mut self, random: &dyn Fn() -> u64) -> Vec<ItemWrite> {
         let pending = self.items.take_entry();
         // Replicas drop the old tree nodes of these keys before they get the new ones.
         let truncated: BTreeSet<&Bytes> = pending

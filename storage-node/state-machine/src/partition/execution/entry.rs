@@ -74,7 +74,7 @@ type Response = Result<PartitionResponse, Interruption>;
 impl EntryBuilder<'_> {
     /// Returns the response, which holds once the entry is applied. An operation with an error has done nothing,
     /// unless it continues in a higher tier.
-    pub fn add(&mut self, request: &WriteRequest) -> Response {
+    pub(crate) fn add(&mut self, request: &WriteRequest) -> Response {
         if self.view.descriptor.frozen_for.is_some() {
             return Err(Interruption::NotOwned);
         }

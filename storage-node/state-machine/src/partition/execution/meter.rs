@@ -17,10 +17,10 @@ use crate::sizes::MAX_WRITTEN_BYTES;
 /// The most work, as bytes that are read. It delays all writes to the partition.
 pub const MAX_WORK_BYTES: usize = 256 << 20;
 /// The most memory of one command, without its effects and its encoded reply.
-pub const MAX_MEMORY_BYTES: usize = 64 << 20;
+pub(crate) const MAX_MEMORY_BYTES: usize = 64 << 20;
 /// No further write begins once replicas must derive this much: index entries, deletes of tree nodes, and
 /// values that they copy. So a single item can always be deleted.
-pub const MAX_DERIVED_BYTES: usize = 16 << 20;
+pub(crate) const MAX_DERIVED_BYTES: usize = 16 << 20;
 /// More memory needs [`Tier::Medium`].
 pub const MAX_SMALL_MEMORY_BYTES: usize = 4 << 20;
 /// A value of the largest default size fits, together with its copy.
@@ -113,7 +113,7 @@ impl Cost {
 }
 
 impl Meter {
-    pub fn new(tier: Tier) -> Self {
+    pub(crate) fn new(tier: Tier) -> Self {
         Self {
             tier,
             cost: Cost::default(),
@@ -125,7 +125,7 @@ impl Meter {
     }
 
     /// A meter that interrupts its command after [`MAX_REHEARSAL_BYTES`].
-    pub fn for_rehearsal() -> Self {
+    pub(crate) fn for_rehearsal() -> Self {
         Self {
             cost: Cost { work_bytes: MAX_INLINE_WORK_BYTES - MAX_REHEARSAL_BYTES, memory_bytes: 0 },
             script_bytes: MAX_SMALL_MEMORY_BYTES - MAX_REHEARSAL_BYTES,
@@ -133,21 +133,21 @@ impl Meter {
         }
     }
 
-    pub fn cost(&self) -> Cost {
+    pub(crate) fn cost(&self) -> Cost {
         self.cost
     }
 
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
     /// Interrupts an evaluation in a lower tier.
-    pub fn require(&self, tier: Tier) -> MeteredResult<()> {
+    pub(crate) fn require(&self, tier: Tier) -> MeteredResult<()> {
         if self.tier < tier { Err(Interruption::NeedsTier(tier).into()) } else { Ok(()) }
     }
 
     /// Counts work that takes about as long as reading this many bytes.
-    pub fn charge(&mut self, bytes: usize) -> MeteredResult<()> {
+    pub(crate) fn charge(&mut self, bytes: usize) -> MeteredResult<()> {
         let total = self.cost.work_bytes.saturating_add(bytes);
         self.cost.work_bytes = total.min(MAX_WORK_BYTES);
         if total <= MAX_INLINE_WORK_BYTES {
@@ -158,29 +158,29 @@ impl Meter {
     }
 
     /// Announces a step that has its own limits, and may cost this much.
-    pub fn announce(&mut self, step: Cost) -> MeteredResult<()> {
+    pub(crate) fn announce(&mut self, step: Cost) -> MeteredResult<()> {
         self.record_memory(self.used_bytes().saturating_add(step.memory_bytes))?;
         if step.work_bytes > MAX_INLINE_WORK_BYTES { self.require(Tier::Thread) } else { Ok(()) }
     }
 
     /// Counts memory until [`Meter::release`].
-    pub fn hold(&mut self, bytes: usize) -> MeteredResult<()> {
+    pub(crate) fn hold(&mut self, bytes: usize) -> MeteredResult<()> {
         self.held_bytes = self.held_bytes.saturating_add(bytes);
         let used = self.used_bytes();
         self.record_memory(used.min(MAX_MEMORY_BYTES))?;
         check_limit(Limit::MemoryBytes, MAX_MEMORY_BYTES, used.saturating_add(self.script_bytes))
     }
 
-    pub fn set_script_bytes(&mut self, bytes: usize) {
+    pub(crate) fn set_script_bytes(&mut self, bytes: usize) {
         self.script_bytes = bytes;
     }
 
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         self.held_bytes = 0;
     }
 
     /// Counts a record from the database, until its last slice is dropped.
-    pub fn track(&mut self, record: Bytes) -> MeteredResult<Bytes> {
+    pub(crate) fn track(&mut self, record: Bytes) -> MeteredResult<Bytes> {
         if self.held_bytes + record.len() <= MAX_UNTRACKED_BYTES {
             return self.hold(record.len()).map(|()| record);
         }
@@ -191,7 +191,7 @@ impl Meter {
     }
 
     /// Records the size of the effects and the replies.
-    pub fn set_output(&mut self, bytes: usize) -> MeteredResult<()> {
+    pub(crate) fn set_output(&mut self, bytes: usize) -> MeteredResult<()> {
         self.output_bytes = bytes;
         self.record_memory(self.used_bytes())
     }

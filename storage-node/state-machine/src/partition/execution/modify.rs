@@ -24,7 +24,7 @@ const PATCHED_BYTES_PER_WORK: usize = 4;
 
 impl NativeUnit<'_> {
     /// Changes an item depending on its current value.
-    pub fn modify(&mut self, modify: &ModifyRequest) -> MeteredResult<ModifyResponse> {
+    pub(crate) fn modify(&mut self, modify: &ModifyRequest) -> MeteredResult<ModifyResponse> {
         let change = modify.change.as_ref().ok_or_else(|| failure::invalid("a modify needs a change"))?;
         let current = self.store.item(&modify.key)?;
         let uses_value = modify.returns_before() || !matches!(change, Change::Replace(_) | Change::Renew(_));
@@ -41,7 +41,7 @@ impl NativeUnit<'_> {
     }
 
     /// Copies or renames an item within the partition.
-    pub fn copy(&mut self, copy: &CopyRequest) -> MeteredResult<CopyResponse> {
+    pub(crate) fn copy(&mut self, copy: &CopyRequest) -> MeteredResult<CopyResponse> {
         let missing = || Failure::new(Reason::NoSuchKey, "the source of the copy does not exist");
         let item = self.store.item(&copy.source)?.ok_or_else(missing)?;
         if item.content.is_collection() {

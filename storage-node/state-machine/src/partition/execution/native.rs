@@ -28,7 +28,7 @@ pub(super) struct NativeUnit<'a> {
 
 impl NativeUnit<'_> {
     /// Evaluates an operation whose keys the partition owns.
-    pub fn run(&mut self, operation: &OperationKind) -> MeteredResult<ResultKind> {
+    pub(crate) fn run(&mut self, operation: &OperationKind) -> MeteredResult<ResultKind> {
         if let Some(failure) = self.store.no_space()
             && operation.may_grow()
         {
@@ -42,7 +42,7 @@ impl NativeUnit<'_> {
     }
 
     /// Evaluates an operation that contains no others.
-    pub fn single(&mut self, operation: &OperationKind) -> MeteredResult<ResultKind> {
+    pub(crate) fn single(&mut self, operation: &OperationKind) -> MeteredResult<ResultKind> {
         Ok(match operation {
             OperationKind::Put(put) => self.put(put)?.into(),
             OperationKind::Delete(delete) => self.delete(delete)?.into(),
@@ -59,7 +59,7 @@ impl NativeUnit<'_> {
     }
 
     /// Counts an item for the response. The first one may exceed the limit of the request, unless partitions share it.
-    pub fn count_read(&mut self, key: &[u8], value_bytes: usize) -> MeteredResult<()> {
+    pub(crate) fn count_read(&mut self, key: &[u8], value_bytes: usize) -> MeteredResult<()> {
         let OperationEnvironment { max_read_bytes, read_limit_shares, .. } = self.environment;
         let bytes = counted_bytes(key, value_bytes, max_read_bytes);
         let total = self.read_bytes.saturating_add(bytes);
@@ -73,7 +73,7 @@ impl NativeUnit<'_> {
     }
 
     /// The deadline of an item with this TTL. 0 stands for none in both.
-    pub fn deadline_after(&self, ttl_ms: u64) -> u64 {
+    pub(crate) fn deadline_after(&self, ttl_ms: u64) -> u64 {
         if ttl_ms == 0 { 0 } else { self.store.now_ms().saturating_add(ttl_ms) }
     }
 

@@ -195,7 +195,7 @@ impl<'a> Unit<'a> {
     }
 
     /// The key that selects the partition. It is empty if there is none.
-    pub fn first_key(self) -> &'a [u8] {
+    pub(crate) fn first_key(self) -> &'a [u8] {
         match self.request.atomic {
             true => &self.environment.key,
             false => self.keys().next().map_or(&[], |key| key),

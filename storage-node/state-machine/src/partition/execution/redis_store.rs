@@ -43,7 +43,7 @@ pub(super) struct RedisStore<'a> {
 }
 
 impl<'a> RedisStore<'a> {
-    pub fn new(
+    pub(crate) fn new(
         partition: PartitionStore<'a>,
         unit: Unit<'a>,
         subscribers: Option<&'a dyn Subscribers>,
@@ -65,7 +65,7 @@ impl<'a> RedisStore<'a> {
     }
 
     /// Adds what a committed unit has read and published to its response.
-    pub fn report_to(&mut self, response: &mut ExecuteResponse) {
+    pub(crate) fn report_to(&mut self, response: &mut ExecuteResponse) {
         response.hits += self.hits;
         response.misses += self.misses;
         response.accesses.append(&mut self.accesses);
@@ -73,40 +73,43 @@ impl<'a> RedisStore<'a> {
     }
 
     /// The prefixes of the keys that the caller may read. One without a name may use all keys.
-    pub fn readable(&self) -> &'a [Bytes] {
+    pub(crate) fn readable(&self) -> &'a [Bytes] {
         if self.unit.environment.user.is_empty() { &ALL_KEYS } else { &self.unit.environment.readable }
     }
 
     /// The same for writes.
-    pub fn writable(&self) -> &'a [Bytes] {
+    pub(crate) fn writable(&self) -> &'a [Bytes] {
         if self.unit.environment.user.is_empty() { &ALL_KEYS } else { &self.unit.environment.writable }
     }
 
     /// The reason for `Error::Interrupted`. If the store has none, a script needs more memory.
-    pub fn take_interruption(&mut self) -> Interruption {
+    pub(crate) fn take_interruption(&mut self) -> Interruption {
         self.interruption.take().unwrap_or(Interruption::NeedsTier(Tier::Large))
     }
 
     /// The present state of a key, for WATCH.
-    pub fn watch(&mut self, key: &Bytes) -> Result<WatchedKey> {
+    pub(crate) fn watch(&mut self, key: &Bytes) -> Result<WatchedKey> {
         self.check_key(key)?;
         let version = self.version_of(key)?;
         Ok(WatchedKey { key: key.clone(), version, revision: self.partition.view.revision })
     }
 
-    pub fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> Result<bool> {
+    pub(crate) fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> Result<bool> {
         self.check_key(&watched.key)?;
         let watched = WatchedKey { key: stored(&watched.key).clone(), ..*watched };
         self.with(|store| store.has_changed(&watched, removals))
     }
 
     /// Uses the partition, and converts its error.
-    pub fn with<T>(&mut self, action: impl FnOnce(&mut PartitionStore<'a>) -> MeteredResult<T>) -> Result<T> {
+    pub(crate) fn with<T>(
+        &mut self,
+        action: impl FnOnce(&mut PartitionStore<'a>) -> MeteredResult<T>,
+    ) -> Result<T> {
         action(&mut self.partition).map_err(|stop| self.error(stop))
     }
 
     /// The reply for a failure. It names no key that the caller may not read.
-    pub fn reply(&self, failure: &Failure) -> Reply {
+    pub(crate) fn reply(&self, failure: &Failure) -> Reply {
         match (failure.details(), &failure.row().redis) {
             (Some(Detail::UniqueViolation(violation)), _) if !has_prefix(&violation.key, self.readable()) => {
                 Reply::err(failure::unique_violation(&violation.index, Bytes::new()).message)

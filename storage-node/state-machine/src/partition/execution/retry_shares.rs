@@ -56,7 +56,7 @@ impl Default for RetryShares {
 
 impl RetryShares {
     /// Gives the partition its part of the table's quota.
-    pub fn configure(&mut self, settings: Option<&TableSettings>, descriptor: &Descriptor) {
+    pub(crate) fn configure(&mut self, settings: Option<&TableSettings>, descriptor: &Descriptor) {
         let quota =
             settings.map(|settings| settings.max_bytes).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
         let buckets = u64::from(descriptor.buckets.last.0 - descriptor.buckets.first.0) + 1;
@@ -67,7 +67,7 @@ impl RetryShares {
 
 impl LeakyBuckets {
     /// Refuses a user whose bucket is full.
-    pub fn check(&self, user: u64, now_ms: u64) -> Result<(), Failure> {
+    pub(crate) fn check(&self, user: u64, now_ms: u64) -> Result<(), Failure> {
         let empty_at_ms = self.empty_at_ms.get(&user).map_or(0, |at_ms| *at_ms as u64);
         let Some(wait_ms) = empty_at_ms.checked_sub(now_ms.saturating_add(self.interval_ms)) else {
             return Ok(());
@@ -80,7 +80,7 @@ impl LeakyBuckets {
         Err(Failure::new(Reason::RateLimit, message).with_retry_delay(delay))
     }
 
-    pub fn add(&mut self, user: u64, bytes: usize, now_ms: u64) {
+    pub(crate) fn add(&mut self, user: u64, bytes: usize, now_ms: u64) {
         let Some(share_bytes) = self.share_bytes else { return };
         let now_ms = now_ms as f64;
         if !self.empty_at_ms.contains_key(&user) {

@@ -60,7 +60,7 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     /// Begins a unit.
-    pub fn begin<'a>(&'a mut self, view: ReadView<'a>) -> PartitionStore<'a> {
+    pub(crate) fn begin<'a>(&'a mut self, view: ReadView<'a>) -> PartitionStore<'a> {
         self.draft.begin();
         let mut store = PartitionStore::for_read(ReadView { revision: self.draft.counter, ..view });
         store.writer = Some(Writer {
@@ -74,14 +74,14 @@ impl Writer<'_> {
     }
 
     /// The error if the table has no space for the request id of an operation that deletes nothing.
-    pub fn no_space_for_request_id(&self, growth_bytes: usize) -> Option<&Failure> {
+    pub(crate) fn no_space_for_request_id(&self, growth_bytes: usize) -> Option<&Failure> {
         self.no_space.map(|no_space| &no_space.failure).filter(|_| {
             self.stores_request_id && growth_bytes + MAX_REQUEST_ID_BYTES > GROWTH_ALLOWANCE_BYTES
         })
     }
 
     /// Counts a stored request id. That of a delete passes also if the allowance is used up.
-    pub fn charge_request_id(&self, bytes: usize) {
+    pub(crate) fn charge_request_id(&self, bytes: usize) {
         if self.no_space.is_some() {
             self.growth_bytes.set((self.growth_bytes.get() + bytes).min(GROWTH_ALLOWANCE_BYTES));
         }
@@ -89,31 +89,31 @@ impl Writer<'_> {
 }
 
 impl<'a> PartitionStore<'a> {
-    pub fn for_read(view: ReadView<'a>) -> Self {
+    pub(crate) fn for_read(view: ReadView<'a>) -> Self {
         Self { view, meter: Meter::new(view.tier), writer: None, last_read: None, reply_bytes: 0 }
     }
 
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.view.clocks.leader_ms
     }
 
-    pub fn no_space(&self) -> Option<&'a Failure> {
+    pub(crate) fn no_space(&self) -> Option<&'a Failure> {
         Some(&self.writer.as_ref()?.no_space?.failure)
     }
 
     /// The size of the changes so far.
-    pub fn effect_size(&self) -> EffectSize {
+    pub(crate) fn effect_size(&self) -> EffectSize {
         self.draft().map_or_default(|draft| draft.unit_size)
     }
 
     /// Counts the replies of a write, which stay in memory until its entry is applied.
-    pub fn add_reply(&mut self, bytes: usize) -> MeteredResult<()> {
+    pub(crate) fn add_reply(&mut self, bytes: usize) -> MeteredResult<()> {
         self.reply_bytes += bytes;
         self.check_output()
     }
 
     /// Keeps the changes, unless they need space that the table does not have.
-    pub fn commit(&mut self) -> MeteredResult<()> {
+    pub(crate) fn commit(&mut self) -> MeteredResult<()> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
         if let Some(NoSpace { failure, allows_only_deletes }) = writer.no_space {
             if *allows_only_deletes && writer.draft.stores_value() {
@@ -135,7 +135,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Discards the changes so far.
-    pub fn roll_back(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         self.last_read = None;
         if let Some(writer) = &mut self.writer {
             writer.draft.roll_back();
@@ -143,30 +143,30 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// The item of a key, unless it has expired.
-    pub fn item(&mut self, key: &Bytes) -> MeteredResult<Option<StoredItem>> {
+    pub(crate) fn item(&mut self, key: &Bytes) -> MeteredResult<Option<StoredItem>> {
         let Some(item) = self.stored_item(key)? else { return Ok(None) };
         Ok(self.is_live(item.expires_at_ms)?.then_some(item))
     }
 
     /// Writes an item with the next version, and returns that. An item that has expired removes the key.
-    pub fn put(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<u64> {
+    pub(crate) fn put(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<u64> {
         self.meter.charge(item.value.len())?;
         self.write(key, if item.is_due(self.now_ms()) { ItemChange::Delete } else { ItemChange::Put(item) })
     }
 
     /// The same for the live item of another key.
-    pub fn copy(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<u64> {
+    pub(crate) fn copy(&mut self, key: &Bytes, item: StoredItem) -> MeteredResult<u64> {
         self.meter.charge(item.value.len())?;
         self.write(key, ItemChange::Copy(item))
     }
 
     /// Removes a key. That takes a version too: a key that is put again must have a greater one than ever before.
-    pub fn delete(&mut self, key: &Bytes) -> MeteredResult<()> {
+    pub(crate) fn delete(&mut self, key: &Bytes) -> MeteredResult<()> {
         self.write(key, ItemChange::Delete).map(drop)
     }
 
     /// Removes a key if it has expired.
-    pub fn expire(&mut self, key: &Bytes) -> MeteredResult<()> {
+    pub(crate) fn expire(&mut self, key: &Bytes) -> MeteredResult<()> {
         if self.stored_item(key)?.is_some_and(|item| item.is_due(self.now_ms())) {
             self.write(key, ItemChange::Expire)?;
         }
@@ -174,7 +174,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Changes the deadline of the item of a key. The version stays, and watchers are not notified.
-    pub fn set_deadline(
+    pub(crate) fn set_deadline(
         &mut self,
         key: &Bytes,
         item: StoredItem,
@@ -186,7 +186,12 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Extends the TTL of an item that is read, if that is worth a write.
-    pub fn touch(&mut self, key: &Bytes, item: StoredItem, touch_ms: u64) -> MeteredResult<StoredItem> {
+    pub(crate) fn touch(
+        &mut self,
+        key: &Bytes,
+        item: StoredItem,
+        touch_ms: u64,
+    ) -> MeteredResult<StoredItem> {
         let left_ms = item.expires_at_ms.saturating_sub(self.now_ms());
         if item.expires_at_ms == 0 || !is_worth_a_touch(left_ms, touch_ms) {
             return Ok(item);
@@ -202,19 +207,19 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// The unit sees all changes up to this revision, its own included.
-    pub fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.draft().map_or(self.view.revision, |draft| draft.counter)
     }
 
     /// Adds keyspace events to the next write of a key.
-    pub fn notify(&mut self, key: &Bytes, events: &str) {
+    pub(crate) fn notify(&mut self, key: &Bytes, events: &str) {
         if let Some(writer) = &mut self.writer {
             writer.draft.notify(key, events);
         }
     }
 
     /// Publishes a message. It keeps its order with the others of this key, also through a split.
-    pub fn publish(&mut self, key: &[u8], message: ChannelMessage) -> MeteredResult<MessagePosition> {
+    pub(crate) fn publish(&mut self, key: &[u8], message: ChannelMessage) -> MeteredResult<MessagePosition> {
         self.meter.charge(LOOKUP_BYTES + message.channel.len() + message.payload.len())?;
         let bucket = self.view.bucket_of(key);
         let position = self.writer.as_mut().ok_or(Interruption::NeedsWrite)?.draft.publish(bucket, message);
@@ -222,7 +227,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// A tree node of a collection. It must exist.
-    pub fn tree_node(&mut self, key: &Bytes, number: u64) -> MeteredResult<Bytes> {
+    pub(crate) fn tree_node(&mut self, key: &Bytes, number: u64) -> MeteredResult<Bytes> {
         let tree_node = match self.draft().and_then(|draft| draft.tree_node(key, number)) {
             Some(pending) => pending.clone(),
             None => {
@@ -236,7 +241,7 @@ impl<'a> PartitionStore<'a> {
         Ok(tree_node)
     }
 
-    pub fn set_tree_node(
+    pub(crate) fn set_tree_node(
         &mut self,
         key: &Bytes,
         number: u64,
@@ -253,7 +258,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// All keys with a prefix. Other keys are not charged.
-    pub fn keys(&mut self, prefix: &[u8]) -> MeteredResult<Vec<Bytes>> {
+    pub(crate) fn keys(&mut self, prefix: &[u8]) -> MeteredResult<Vec<Bytes>> {
         let ReadView { descriptor, state, .. } = self.view;
         let mut deadlines = BTreeMap::new();
         for bucket in descriptor.item_places().iter() {
@@ -286,7 +291,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// Whether a key has changed since it was watched. In doubt it has.
-    pub fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> MeteredResult<bool> {
+    pub(crate) fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> MeteredResult<bool> {
         let WatchedKey { key, version, revision } = watched;
         Ok(match self.stored_item(key)? {
             Some(item) if !item.is_due(self.now_ms()) => item.version != *version,
@@ -301,7 +306,7 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// The error for a collection that cannot be decoded.
-    pub fn damaged(&self, key: &[u8]) -> Stop {
+    pub(crate) fn damaged(&self, key: &[u8]) -> Stop {
         let what =
             format!("a collection in slot {} of table {}", Slot::of_key(key), self.view.descriptor.table);
         StateError::Damaged { what, why: "a tree node is missing or invalid".to_owned() }.into()

@@ -19,7 +19,7 @@ const FILTER_WORK_PER_BYTE: usize = 16;
 
 impl NativeUnit<'_> {
     /// Evaluates an atomic batch. If it is rolled back, the last result is a failure. REST shows the reads before it.
-    pub fn atomic_batch(&mut self, batch: &BatchRequest) -> MeteredResult<BatchResponse> {
+    pub(crate) fn atomic_batch(&mut self, batch: &BatchRequest) -> MeteredResult<BatchResponse> {
         let mut results = Vec::with_capacity(batch.operations.len());
         for operation in batch.operations.iter().filter_map(|operation| operation.operation.as_ref()) {
             match self.single(operation) {
@@ -36,7 +36,7 @@ impl NativeUnit<'_> {
 
     /// Evaluates the compares, and the list of operations that they select. A failure names its operation, such as
     /// `then[1]`, behind the `path` of this transaction.
-    pub fn transaction(&mut self, txn: &TxnRequest, path: &str) -> MeteredResult<TxnResponse> {
+    pub(crate) fn transaction(&mut self, txn: &TxnRequest, path: &str) -> MeteredResult<TxnResponse> {
         let revision = self.store.view.revision;
         let named = |stop, list: &str, index: usize| match stop {
             Stop::Rejected(cause) => {

@@ -18,7 +18,7 @@ use crate::partition::overlay::damaged;
 impl Indexes {
     /// Continues a build with some of the existing items. The changes of earlier entries must have
     /// been written, because the build iterates over the stored state.
-    pub fn build(&mut self, build: &BuildIndex, view: &PartitionView<'_>) -> StateResult<()> {
+    pub(crate) fn build(&mut self, build: &BuildIndex, view: &PartitionView<'_>) -> StateResult<()> {
         let group = self.group;
         let building =
             |kept: &&mut Index| kept.definition.id == build.index && kept.record.state() == State::Building;
@@ -42,7 +42,7 @@ impl Indexes {
     }
 
     /// Lets all builds begin again once the items have another layout. Their positions mean nothing there.
-    pub fn restart_builds(&mut self) {
+    pub(crate) fn restart_builds(&mut self) {
         for index in self.list.iter_mut().filter(|index| index.record.state() == State::Building) {
             index.record = IndexRecord::default();
             self.pending.put_record(self.group, index.definition.id, &index.record);

@@ -8,7 +8,7 @@ use internal::{Retry, SessionWrite};
 use super::{SharedSessions, Verdict, WriteId};
 
 #[derive(Debug)]
-pub struct PendingSessions {
+pub(crate) struct PendingSessions {
     applied: SharedSessions,
     /// By client and write.
     pending: BTreeMap<(u128, WriteId), PendingResponse>,
@@ -23,12 +23,12 @@ struct PendingResponse {
 }
 
 impl PendingSessions {
-    pub fn new(applied: SharedSessions) -> Self {
+    pub(crate) fn new(applied: SharedSessions) -> Self {
         Self { applied, pending: BTreeMap::new(), next_entry: Vec::new() }
     }
 
     /// Decides how to handle a write.
-    pub fn judge(&self, retry: &Retry, user: u64, clock_ms: u64) -> Verdict {
+    pub(crate) fn judge(&self, retry: &Retry, user: u64, clock_ms: u64) -> Verdict {
         let Some(write @ (client, _)) = key_of(retry) else { return Verdict::Apply };
         let newest = self.pending.range(..=(client, (u64::MAX, u32::MAX))).next_back();
         if let Some((_, newest)) = newest.filter(|(key, _)| **key >= write) {
@@ -48,7 +48,7 @@ impl PendingSessions {
     }
 
     /// Adds a response to the next entry.
-    pub fn remember(&mut self, retry: &Retry, user: u64, response: Bytes) {
+    pub(crate) fn remember(&mut self, retry: &Retry, user: u64, response: Bytes) {
         let Some(write) = key_of(retry) else { return };
         let Retry { fingerprint, lowest_unacknowledged, .. } = *retry;
         self.pending.insert(
@@ -58,7 +58,7 @@ impl PendingSessions {
         self.next_entry.push(SessionWrite { retry: Some(retry.clone()), response, user });
     }
 
-    pub fn take_entry(&mut self) -> Vec<SessionWrite> {
+    pub(crate) fn take_entry(&mut self) -> Vec<SessionWrite> {
         std::mem::take(&mut self.next_entry)
     }
 }

@@ -22,7 +22,7 @@ use crate::http::rest::{Api, ApiResult, json, values};
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TableRestore)]
-pub struct RestoreInput {
+pub(crate) struct RestoreInput {
     /// The name of the table in the backup.
     #[schema(min_length = 1, max_length = 128)]
     table: String,
@@ -38,12 +38,13 @@ pub struct RestoreInput {
 /// The backup in the path.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct BackupInPath {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct BackupInPath {
     /// The ID of the backup.
     pub id: String,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list, start))
         .routes(routes!(describe))

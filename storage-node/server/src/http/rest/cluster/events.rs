@@ -17,7 +17,8 @@ use crate::http::rest::{Api, ApiResult, json};
 /// The parameters for listing events.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct EventsParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct EventsParams {
     /// Return only events of this kind: `node`, `election`, `disk`, `operations`, `drain`, `move`, `split`,
     /// `index`, `table`, `setting`, `user`, `backup` or `cluster`.
     #[param(
@@ -31,7 +32,7 @@ pub struct EventsParams {
     pub limit: Option<u32>,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(events))
 }
 

@@ -37,7 +37,7 @@ const MAX_PARALLEL_NODES: usize = 4;
 /// The time steps of metrics.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TimeAxis {
+pub(crate) struct TimeAxis {
     /// The length of a step in seconds.
     pub step_seconds: u64,
     /// The end of each step, in milliseconds since 1970. Each column of the metrics has a value for it.
@@ -54,7 +54,7 @@ pub struct TimeAxis {
 /// if there were no operations.
 #[derive(Debug, Default, PartialEq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct OperationSeries {
+pub(crate) struct OperationSeries {
     /// The number of reads per second.
     pub reads_per_second: Vec<Option<f64>>,
     /// The number of all other operations per second.
@@ -77,7 +77,7 @@ pub struct OperationSeries {
 
 /// The operations of the cluster, or of each node or table.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct ClusterMetrics {
+pub(crate) struct ClusterMetrics {
     /// The time steps.
     pub axis: TimeAxis,
     /// The series, busiest first.
@@ -86,7 +86,7 @@ pub struct ClusterMetrics {
 
 /// The operations of a node or table.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct NamedSeries {
+pub(crate) struct NamedSeries {
     /// The name of the node or table; null for the whole cluster, and for the sum of all other tables.
     pub name: Option<String>,
     /// The operations.
@@ -97,7 +97,7 @@ pub struct NamedSeries {
 /// step, which is null while the node was not running.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct NodeMetrics {
+pub(crate) struct NodeMetrics {
     /// The time steps.
     pub axis: TimeAxis,
     /// The operations that the node received.
@@ -122,7 +122,7 @@ pub struct NodeMetrics {
 
 /// The operations on a table.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct TableMetrics {
+pub(crate) struct TableMetrics {
     /// The time steps.
     pub axis: TimeAxis,
     /// The operations on the table.
@@ -131,7 +131,7 @@ pub struct TableMetrics {
 
 /// The operations on the busiest partitions.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct HotPartitions {
+pub(crate) struct HotPartitions {
     /// The time steps.
     pub axis: TimeAxis,
     /// The partitions, busiest first.
@@ -142,7 +142,7 @@ pub struct HotPartitions {
 /// nodes that responded was running.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct PartitionSeries {
+pub(crate) struct PartitionSeries {
     /// The ID of the partition.
     pub id: u64,
     /// The name of the table.
@@ -160,7 +160,8 @@ pub struct PartitionSeries {
 /// The period of metrics.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct PeriodParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct PeriodParams {
     /// The length of a step in seconds: `10` or `60` for the last hour, `300` or `3600` for the last two
     /// weeks. Default: `60` for partitions, otherwise `10`.
     #[param(pattern = "^(10|60|300|3600)$")]
@@ -175,7 +176,8 @@ pub struct PeriodParams {
 /// The selection of series.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct SeriesParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct SeriesParams {
     /// `cluster`: one series for the whole cluster. `node` or `table`: a series for each. Default: `cluster`.
     #[param(pattern = "^(cluster|node|table)$")]
     pub by: Option<String>,
@@ -187,7 +189,8 @@ pub struct SeriesParams {
 /// The selection of partitions.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct HotPartitionsParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct HotPartitionsParams {
     /// Return only partitions of this table.
     #[param(min_length = 1, max_length = 128)]
     pub table: Option<String>,
@@ -196,7 +199,7 @@ pub struct HotPartitionsParams {
     pub limit: Option<u64>,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(cluster_metrics))
         .routes(routes!(node_metrics))
@@ -373,7 +376,7 @@ async fn hot_partitions(api: Api, request: Request) -> ApiResult {
 }
 
 /// The number of operations on the busiest partitions in the last complete minute, by their IDs.
-pub async fn operations_in_last_minute(member: &Member) -> HashMap<u64, u64> {
+pub(crate) async fn operations_in_last_minute(member: &Member) -> HashMap<u64, u64> {
     let totals = partition_totals(member, Period::last_minute(member.clocks.wall_ms())).await;
     totals.into_iter().map(|total| (total.partition, total.reads + total.writes)).collect()
 }

@@ -17,12 +17,13 @@ use crate::http::rest::{Api, ApiResult, json};
 /// The move in the path.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct MoveInPath {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct MoveInPath {
     /// The ID of the move.
     pub id: u64,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(cancel)).routes(routes!(plan, apply))
 }
 
@@ -69,7 +70,8 @@ async fn plan(api: Api, request: Request) -> ApiResult {
 /// The parameters for starting a rebalance.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
-pub struct ApplyParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct ApplyParams {
     /// Start only if the partition map still has this revision, which the plan returned.
     #[param(minimum = 1)]
     pub map_revision: Option<u64>,

@@ -20,13 +20,14 @@ use crate::http::rest::{Api, ApiResult, json};
 /// The node in the path.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct NodeInPath {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct NodeInPath {
     /// The UUID or the name of the node.
     #[param(min_length = 1, max_length = 253)]
     pub node: String,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list))
         .routes(routes!(one))
@@ -128,7 +129,7 @@ fn node_in(parts: &Parts) -> Result<String, Problem> {
 }
 
 /// Parses the node in the path.
-pub fn node_name_in(parts: &Parts) -> Result<String, Problem> {
+pub(crate) fn node_name_in(parts: &Parts) -> Result<String, Problem> {
     let rest = url::full_path(parts).strip_prefix("/api/v1/cluster/nodes/").unwrap_or_default();
     url::segment_text(rest.split('/').next().unwrap_or_default(), "node")
 }

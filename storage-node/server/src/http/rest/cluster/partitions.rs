@@ -20,7 +20,8 @@ use crate::http::rest::{Api, ApiResult, json};
 /// The parameters for listing partitions.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct PartitionsParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct PartitionsParams {
     /// Return only the partitions of this table.
     #[param(min_length = 1, max_length = 128)]
     pub table: Option<String>,
@@ -64,7 +65,7 @@ struct Selection {
     limit: usize,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(partitions))
 }
 

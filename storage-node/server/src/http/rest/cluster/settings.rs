@@ -22,7 +22,7 @@ use crate::http::rest::{Api, ApiResult, json, values};
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = SettingsChange)]
-pub struct SettingsInput {
+pub(crate) struct SettingsInput {
     /// The new values by setting name, as strings such as `"200ms"` or `"5000"`; null restores the
     /// default.
     settings: BTreeMap<String, Option<String>>,
@@ -33,7 +33,7 @@ pub struct SettingsInput {
     version: Option<u64>,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list, change)).routes(routes!(history))
 }
 

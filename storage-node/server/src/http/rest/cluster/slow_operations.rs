@@ -15,7 +15,8 @@ use crate::http::rest::{Api, ApiResult, json};
 /// The parameters for listing slow operations.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct SlowOperationsParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct SlowOperationsParams {
     /// Return only operations on this table.
     #[param(min_length = 1, max_length = 128)]
     pub table: Option<String>,
@@ -27,7 +28,7 @@ pub struct SlowOperationsParams {
     pub limit: Option<u32>,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(slow_operations))
 }
 

@@ -15,7 +15,8 @@ use crate::http::rest::{Api, ApiResult, json};
 /// The selection of requests and rows.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct TopParams {
+#[expect(dead_code, reason = "it only describes the API")]
+pub(crate) struct TopParams {
     /// Count only requests for this table. It does not apply to the nodes.
     #[param(min_length = 1, max_length = 128)]
     pub table: Option<String>,
@@ -24,7 +25,7 @@ pub struct TopParams {
     pub limit: Option<u32>,
 }
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(crate) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(top))
 }
 

@@ -52,27 +52,27 @@ impl Kind {
     ];
 
     /// All types.
-    pub fn all() -> impl Iterator<Item = Self> {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
         Reason::ALL.iter().copied().map(Self::Of).chain(Self::OF_HTTP)
     }
 
     /// The name of the type, which is the last part of its URI.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         self.row().0
     }
 
     /// The URI reference that identifies the type.
-    pub fn type_uri(self) -> String {
+    pub(crate) fn type_uri(self) -> String {
         format!("/problems/{}", self.name())
     }
 
     /// The HTTP status of the response.
-    pub fn status(self) -> StatusCode {
+    pub(crate) fn status(self) -> StatusCode {
         StatusCode::from_u16(self.row().1).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
     /// The summary, the same for each occurrence.
-    pub const fn title(self) -> &'static str {
+    pub(crate) const fn title(self) -> &'static str {
         self.row().2
     }
 

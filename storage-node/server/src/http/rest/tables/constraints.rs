@@ -11,7 +11,7 @@ use views::AllowedValues;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewValueConstraint)]
-pub struct ConstraintInput {
+pub(crate) struct ConstraintInput {
     /// The allowed type of values. Default: JSON if there is a schema, otherwise any bytes.
     values: Option<AllowedValues>,
     /// The JSON Schema that values must match, by default of draft 2020-12. References must be
@@ -22,7 +22,7 @@ pub struct ConstraintInput {
 
 impl ConstraintInput {
     /// Converts to the settings of the `Admin` service.
-    pub fn settings(self) -> ValueSettings {
+    pub(crate) fn settings(self) -> ValueSettings {
         let constraint = match (self.values, &self.schema) {
             (Some(AllowedValues::Json), _) | (None, Some(_)) => Constraint::JsonOnly,
             (Some(AllowedValues::Any) | None, _) => Constraint::Any,

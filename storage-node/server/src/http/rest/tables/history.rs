@@ -15,7 +15,7 @@ const MAX_RETENTION_SECONDS: f64 = 2_592_000.0;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewHistory)]
-pub struct HistoryInput {
+pub(crate) struct HistoryInput {
     /// The retention in seconds; 0 disables the history. Default: ten minutes.
     #[schema(minimum = 0, maximum = 2_592_000)]
     seconds: Option<f64>,
@@ -31,7 +31,7 @@ pub struct HistoryInput {
 
 impl HistoryInput {
     /// Applies the members that are given to the present settings of a table.
-    pub fn applied_to(self, present: HistorySettings) -> Result<HistorySettings, Problem> {
+    pub(crate) fn applied_to(self, present: HistorySettings) -> Result<HistorySettings, Problem> {
         let (keep, keep_ms, keep_bytes) = match (self.seconds, self.bytes) {
             (None, None) => (present.keep(), present.keep_ms, present.keep_bytes),
             (Some(0.0), None) => (Keep::Off, 0, 0),

@@ -10,7 +10,7 @@ use internal::item_write::Kind;
 pub(in super::super) struct PendingEvents(HashMap<Bytes, String>);
 
 impl PendingEvents {
-    pub fn add(&mut self, key: &Bytes, events: &str) {
+    pub(crate) fn add(&mut self, key: &Bytes, events: &str) {
         append(self.0.entry(key.clone()).or_default(), events);
     }
 

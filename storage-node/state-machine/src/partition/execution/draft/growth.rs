@@ -40,14 +40,19 @@ struct KeyGrowth<'a> {
 }
 
 impl Growth {
-    pub fn total(self) -> isize {
+    pub(crate) fn total(self) -> isize {
         self.data + self.history
     }
 }
 
 impl Draft {
     /// The growth by the current unit. Dropped tree nodes count only until they make up for the earlier growth.
-    pub fn growth(&self, view: ReadView<'_>, earlier_growth: usize, meter: &Meter) -> MeteredResult<Growth> {
+    pub(crate) fn growth(
+        &self,
+        view: ReadView<'_>,
+        earlier_growth: usize,
+        meter: &Meter,
+    ) -> MeteredResult<Growth> {
         // The reads are not charged, so that a delete has the same limits as with space.
         meter.require(Tier::Thread)?;
         let changed =
@@ -77,12 +82,12 @@ impl Draft {
     }
 
     /// Whether the current unit writes a value, even without growth: as an item, or as a deleted one in the history.
-    pub fn stores_value(&self) -> bool {
+    pub(crate) fn stores_value(&self) -> bool {
         self.items.of_unit().any(|write| write.item.is_some() || self.keeps_before && write.copied_bytes > 0)
     }
 
     /// Whether a new deadline of an item adds its value to the history.
-    pub fn records_touches(&self) -> bool {
+    pub(crate) fn records_touches(&self) -> bool {
         self.has_continuous_backup
     }
 

@@ -66,12 +66,12 @@ impl Items {
     }
 
     /// The last write of a key.
-    pub fn last(&self, key: &[u8]) -> Option<&Write> {
+    pub(crate) fn last(&self, key: &[u8]) -> Option<&Write> {
         self.at(*self.last.get(key)?)
     }
 
     /// The last write of each key, in any order.
-    pub fn all_last(&self) -> impl Iterator<Item = &Write> {
+    pub(crate) fn all_last(&self) -> impl Iterator<Item = &Write> {
         self.last.values().filter_map(|position| self.at(*position))
     }
 
@@ -162,16 +162,16 @@ impl PendingItems for Items {
 
 impl Write {
     /// Whether replicas take the value from the stored item.
-    pub fn keeps_value(&self) -> bool {
+    pub(crate) fn keeps_value(&self) -> bool {
         matches!(self.kind, Kind::Renew | Kind::Touch)
     }
 
-    pub fn tree_node_count(&self) -> u64 {
+    pub(crate) fn tree_node_count(&self) -> u64 {
         self.item.as_ref().map_or(0, StoredItem::tree_node_count)
     }
 
     /// The value in the log, unless that has a delta.
-    pub fn logged_value(&self) -> Option<&Bytes> {
+    pub(crate) fn logged_value(&self) -> Option<&Bytes> {
         self.item.as_ref().filter(|_| !self.keeps_value()).map(|item| &item.value)
     }
 

@@ -14,7 +14,7 @@ use crate::http::rest::problem::Problem;
 use crate::http::rest::url::Query;
 
 /// A minute in milliseconds.
-pub const MINUTE_MS: u64 = 60_000;
+pub(crate) const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const LONG_PERIOD_MS: u64 = 14 * 24 * HOUR_MS;
 /// Nodes record a step when it has ended by their own clocks.
@@ -24,7 +24,7 @@ const MAX_VALUES: u64 = 20_000;
 
 /// Complete steps of equal length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Period {
+pub(crate) struct Period {
     after_ms: u64,
     step_ms: u64,
     steps: u64,
@@ -32,7 +32,7 @@ pub struct Period {
 
 /// The metrics of several nodes in each step, added up.
 #[derive(Debug)]
-pub struct Sums {
+pub(crate) struct Sums {
     period: Period,
     pub steps: Vec<StepSum>,
     /// The names of the nodes that did not respond.
@@ -40,7 +40,7 @@ pub struct Sums {
 }
 
 #[derive(Debug, Default)]
-pub struct StepSum {
+pub(crate) struct StepSum {
     /// The metrics of all nodes that were running.
     pub sum: MetricsStep,
     /// Whether a node was running in this step.
@@ -51,7 +51,12 @@ pub struct StepSum {
 
 impl Period {
     /// Parses the parameters `step`, `after` and `until` for this number of series.
-    pub fn parse(query: &Query, default_step_ms: u64, series: u64, now_ms: u64) -> Result<Self, Problem> {
+    pub(crate) fn parse(
+        query: &Query,
+        default_step_ms: u64,
+        series: u64,
+        now_ms: u64,
+    ) -> Result<Self, Problem> {
         let step_ms = match query.text("step")?.as_deref() {
             None => default_step_ms,
             Some("10") => STEP_MS,
@@ -73,13 +78,13 @@ impl Period {
     }
 
     /// The last complete minute.
-    pub fn last_minute(now_ms: u64) -> Self {
+    pub(crate) fn last_minute(now_ms: u64) -> Self {
         let minutes = now_ms.saturating_sub(RECORDING_DELAY_MS) / MINUTE_MS;
         Self { after_ms: minutes.saturating_sub(1) * MINUTE_MS, step_ms: MINUTE_MS, steps: 1 }
     }
 
     /// The same period as one step.
-    pub fn whole(self) -> Self {
+    pub(crate) fn whole(self) -> Self {
         Self { step_ms: (self.steps * self.step_ms).max(1), steps: self.steps.min(1), ..self }
     }
 
@@ -88,7 +93,7 @@ impl Period {
     }
 
     /// Requests the metrics in this period.
-    pub fn request(self, detail: Detail) -> MetricsRequest {
+    pub(crate) fn request(self, detail: Detail) -> MetricsRequest {
         MetricsRequest {
             after_ms: self.after_ms,
             until_ms: self.after_ms + self.steps * self.step_ms,
@@ -106,13 +111,18 @@ impl Period {
 
 impl Sums {
     /// The sums of no nodes.
-    pub fn new(period: Period) -> Self {
+    pub(crate) fn new(period: Period) -> Self {
         let steps = (0..period.steps).map(|_| StepSum::default()).collect();
         Self { period, steps, missing_nodes: Vec::new() }
     }
 
     /// Collects the metrics of nodes.
-    pub async fn of(member: &Member, period: Period, nodes: Vec<NodeId>, request: MetricsRequest) -> Self {
+    pub(crate) async fn of(
+        member: &Member,
+        period: Period,
+        nodes: Vec<NodeId>,
+        request: MetricsRequest,
+    ) -> Self {
         let mut sums = Self::new(period);
         let mut responses = pin!(member.metrics_of(nodes, request));
         while let Some((node, response)) = responses.next().await {
@@ -153,7 +163,7 @@ impl Sums {
     }
 
     /// The time steps.
-    pub fn axis(&self) -> TimeAxis {
+    pub(crate) fn axis(&self) -> TimeAxis {
         TimeAxis {
             step_seconds: self.period.step_ms / 1_000,
             times: self.period.ends().collect(),
@@ -163,13 +173,13 @@ impl Sums {
     }
 
     /// A column of rates.
-    pub fn rates(&self, count: impl Fn(&MetricsStep) -> u64) -> Vec<Option<f64>> {
+    pub(crate) fn rates(&self, count: impl Fn(&MetricsStep) -> u64) -> Vec<Option<f64>> {
         let rate = |step: &StepSum| step.has_data.then(|| self.period.rate(count(&step.sum)));
         self.steps.iter().map(rate).collect()
     }
 
     /// A column of a quantile.
-    pub fn quantiles<'s>(
+    pub(crate) fn quantiles<'s>(
         &'s self,
         quantile: f64,
         histogram: impl Fn(&'s MetricsStep) -> Option<&'s [u64]>,
@@ -183,7 +193,7 @@ impl Sums {
 
     /// The operations on a table. An empty name is that of all others, or of all tables if the nodes have
     /// added them up.
-    pub fn operations(&self, table: &str) -> OperationSeries {
+    pub(crate) fn operations(&self, table: &str) -> OperationSeries {
         fn find<'s>(step: &'s MetricsStep, table: &str) -> Option<&'s TableOperations> {
             step.tables.iter().find(|found| found.table == table)
         }
@@ -205,7 +215,7 @@ impl Sums {
     }
 
     /// The number of operations in all steps.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.steps.iter().flat_map(|step| &step.sum.tables).map(TableOperations::count).sum()
     }
 }
