@@ -53,8 +53,9 @@ if git grep -nowE "(struct|enum|trait|type) ($participle)" -- '*.rs' "${others[@
     exit 1
 fi
 
-# Several bindings in one statement, such as `let (a, b) = (x, y);`. The group matches nested parentheses.
-tuple='^\s*let \(.*\) = \((?:[^(),]|(\((?:[^()]|(?1))*\)))+,(?:[^()]|(?1))*\);'
+# Several bindings in one statement, such as `let (a, b) = (x, y);`, also without `let`.
+# The group matches nested parentheses.
+tuple='(?:^\s*(?:let )?|=> )\(.*\) = \((?:[^(),]|(\((?:[^()]|(?1))*\)))+,(?:[^()]|(?1))*\)[;,]'
 if git grep -nP "$tuple" -- '*.rs' "${others[@]}" >&2; then
     echo "Use one statement for each binding." >&2
     exit 1

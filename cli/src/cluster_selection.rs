@@ -65,7 +65,8 @@ impl Global {
         if !has_access && let Some(folder) = variable("TRILITH_USER_FOLDER").map(PathBuf::from) {
             let user = Options::from_secret(&folder)
                 .with_context(|| format!("cannot read the user in {}", folder.display()))?;
-            (self.access.credentials, self.access.tls) = (user.credentials, user.tls);
+            self.access.credentials = user.credentials;
+            self.access.tls = user.tls;
         }
         Ok(())
     }

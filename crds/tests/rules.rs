@@ -274,7 +274,8 @@ fn immutable_fields_of_a_table_are_rejected() {
     after.spec.buckets = 128;
     assert!(table_errors(&after, Some(&before)).contains("the number of buckets cannot change"));
     let mut after = before.clone();
-    (after.spec.partitions, after.spec.replicas) = (16, 5);
+    after.spec.partitions = 16;
+    after.spec.replicas = 5;
     after.spec.default_ttl = Some(TimeSpan::new("1h"));
     assert_eq!(table_errors(&after, Some(&before)), "");
 }

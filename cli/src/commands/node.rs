@@ -183,7 +183,8 @@ async fn await_drained(admin: &Admin, first: DrainStatus) -> anyhow::Result<Drai
         let left = (answer.replicas_left, answer.leaders_left);
         if reported != Some(left) {
             note(format_args!("{}: {}", entry.name, left_on_node(&answer)));
-            (reported, since) = (Some(left), Instant::now());
+            reported = Some(left);
+            since = Instant::now();
         } else if !is_explained && since.elapsed() > STALL_TIMEOUT {
             since = Instant::now();
             if let Some(why) = drain_blocker(admin, &entry.name, |status| status.alive).await? {

@@ -116,7 +116,8 @@ impl<R: BufRead> BlockReader<R> {
                 "missing or duplicate blocks: expected {before} preceding items, found {count}"
             )));
         }
-        (self.is_count_known, self.next.number) = (true, before);
+        self.is_count_known = true;
+        self.next.number = before;
         match kind {
             BLOCK => {
                 self.block = self.next;
@@ -135,7 +136,8 @@ impl<R: BufRead + Seek> BlockReader<R> {
     pub fn seek_to(&mut self, place: Position) -> io::Result<()> {
         if place.offset > 0 {
             self.input.seek(SeekFrom::Start(place.offset))?;
-            (self.block, self.next) = (place, place);
+            self.block = place;
+            self.next = place;
             self.is_count_known = false;
         }
         Ok(())

@@ -161,7 +161,8 @@ impl<'a> OutputLine<'a> {
             ValueJson::Text(_) => ContentKind::Bytes,
         };
         self.content = self.content.filter(|_| item.content != implied);
-        (self.value, self.encoding) = (Some(value), encoding);
+        self.value = Some(value);
+        self.encoding = encoding;
     }
 
     /// One word that is not UTF-8 puts all words of the line in base64.

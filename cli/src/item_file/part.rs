@@ -75,7 +75,8 @@ impl PartBuilder {
 
     fn take(&mut self, has_more: bool) -> FileItem {
         let part = Part { number: self.number, has_more, elements: std::mem::take(&mut self.elements) };
-        (self.number, self.bytes) = (self.number + 1, 0);
+        self.number += 1;
+        self.bytes = 0;
         FileItem { part: Some(part), ..self.head.clone() }
     }
 }

@@ -114,7 +114,8 @@ impl Leader {
 impl Observation {
     fn record(&mut self, changes: Changes) {
         if changes.restarted {
-            (self.leader, self.is_synced) = (None, false);
+            self.leader = None;
+            self.is_synced = false;
         }
         for event in changes.events {
             self.leader = match event.kind() {

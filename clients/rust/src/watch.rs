@@ -254,7 +254,9 @@ impl Watch {
                 return Err(error);
             }
             self.options.token = Bytes::new();
-            (self.items_incomplete, self.has_received_items, self.restarted) = (true, false, true);
+            self.items_incomplete = true;
+            self.has_received_items = false;
+            self.restarted = true;
             return Ok(true);
         }
         if self.items_incomplete && std::mem::take(&mut self.has_received_items) {

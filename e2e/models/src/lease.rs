@@ -284,7 +284,8 @@ impl Model for Lease {
             }
             Step::LateAcknowledgement { of, to } => match &mut group.replicas[to].role {
                 Role::Leader { acknowledged, in_flight, .. } if in_flight[of] => {
-                    (acknowledged[of], in_flight[of]) = (self.lease(), false);
+                    acknowledged[of] = self.lease();
+                    in_flight[of] = false;
                     true
                 }
                 _ => false,

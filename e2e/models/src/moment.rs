@@ -170,7 +170,9 @@ impl Partition {
         let replica = &mut self.replicas[replica];
         let is_other = replica.term != self.term;
         self.term += 1;
-        (replica.term, replica.applied, replica.proposes) = (self.term, self.written, false);
+        replica.term = self.term;
+        replica.applied = self.written;
+        replica.proposes = false;
         is_other
     }
 

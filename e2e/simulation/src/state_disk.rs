@@ -89,14 +89,16 @@ impl StateDisk {
     /// Opens the state for a node.
     pub fn open(&self, damage: Arc<Damage>) -> StateResult<()> {
         let mut faults = self.faults.lock();
-        (faults.damage, faults.is_read_only) = (damage, false);
+        faults.damage = damage;
+        faults.is_read_only = false;
         if faults.has_damaged_manifest { Err(corrupt("the manifest fails its checksum")) } else { Ok(()) }
     }
 
     /// Damages a file. With `by_compaction`, a compaction reads it at once.
     pub fn damage_file(&self, file: StateFile, block: KeyRange, by_compaction: bool) {
         let mut faults = self.faults.lock();
-        (faults.file, faults.is_read_only) = (Some((file, block)), by_compaction);
+        faults.file = Some((file, block));
+        faults.is_read_only = by_compaction;
     }
 
     /// Damages the manifest, so that the state does not open again.

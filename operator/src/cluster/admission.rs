@@ -232,7 +232,8 @@ fn pod_of_set(cluster: &ValidCluster, set: &StatefulSet, seat: &Seat) -> Pod {
         ("apps.kubernetes.io/pod-index".to_owned(), "0".to_owned()),
     ]);
     let mut spec = template.spec.unwrap_or_default();
-    (spec.hostname, spec.subdomain) = (Some(name), Some(names::nodes_service(&cluster.name)));
+    spec.hostname = Some(name);
+    spec.subdomain = Some(names::nodes_service(&cluster.name));
     let claim_name = names::claim(&cluster.name, &seat.pool, seat.ordinal);
     let data = Volume {
         name: names::DATA.to_owned(),

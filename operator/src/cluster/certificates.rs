@@ -160,7 +160,10 @@ pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&C
             }
             match apply(pass, cluster, &secrets, step).await {
                 Ok(()) => has_changed |= !matches!(step, Step::UpdateFiles { .. }),
-                Err(why) => (last.problem, has_failed) = (Some(why), true),
+                Err(why) => {
+                    last.problem = Some(why);
+                    has_failed = true;
+                }
             }
         }
         if let Some(why) = closed_gate {

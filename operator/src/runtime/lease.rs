@@ -111,7 +111,8 @@ impl LeaderElection {
                         return LeaseLost::Taken { name: self.name.clone(), holder };
                     }
                     Ok(Ok(_)) => {
-                        (renewed, pause) = (began, RENEW_INTERVAL);
+                        renewed = began;
+                        pause = RENEW_INTERVAL;
                         continue;
                     }
                     Ok(Err(error)) => error.into(),

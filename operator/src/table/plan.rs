@@ -127,7 +127,8 @@ pub fn plan(table: &ValidTable, observed: &ObservedTable, cluster: &str) -> Plan
     if has_any_keys && table.options.transactions.is_none() && table.partitions.max(table.max_partitions) > 1
     {
         // Applications may rely on any keys, so only the spec can take them away.
-        (change.partitions, change.max_partitions) = (None, None);
+        change.partitions = None;
+        change.max_partitions = None;
         plan.problem = Some(kept_in_one_partition(table));
     }
     let is_single = present.partitions == 1 && present.target_partitions == 0;

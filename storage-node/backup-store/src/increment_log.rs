@@ -131,9 +131,13 @@ impl IncrementLog {
         while first < end {
             match self.readable(middle, end - 1).await? {
                 Some(increment) if holds(&increment) => {
-                    (end, found.after) = (increment.number, Some(increment));
+                    end = increment.number;
+                    found.after = Some(increment);
                 }
-                Some(increment) => (first, found.before) = (increment.number + 1, Some(increment)),
+                Some(increment) => {
+                    first = increment.number + 1;
+                    found.before = Some(increment);
+                }
                 None => end = middle,
             }
             middle = first.midpoint(end);
@@ -167,8 +171,8 @@ impl IncrementLog {
         if let Some(number) = last.as_ref().filter(|last| is_enough(last)).map(|last| last.number) {
             let is_last =
                 |other: &BackupIncrement| other.number >= number || fits(other, table) && is_enough(other);
-            (last, end) =
-                (self.search(&is_last).await?.after.filter(|last| fits(last, table)), ChainEnd::Complete);
+            last = self.search(&is_last).await?.after.filter(|last| fits(last, table));
+            end = ChainEnd::Complete;
         }
         let Some(number) = last.as_ref().filter(|last| has_changes(last, table)).map(|last| last.number)
         else {
@@ -185,7 +189,8 @@ impl IncrementLog {
             let is_usable = |before: &Arc<BackupIncrement>| {
                 fits(before, table) && (before.number >= first.number || !has_changes(before, table))
             };
-            (last, end) = (before.filter(is_usable), ChainEnd::Damage(why));
+            last = before.filter(is_usable);
+            end = ChainEnd::Damage(why);
         }
         let first = last.as_ref().filter(|last| last.number >= first.number).map(|_| first.number);
         Ok(Chain { first, last, end })

@@ -65,7 +65,9 @@ impl Retention {
             for ((left, last), (_, period)) in selected.iter_mut().zip(&RULES) {
                 let period = Some(period(rank, started_ms.cast_signed()));
                 if *left > 0 && *last != period {
-                    (*left, *last, is_kept) = (*left - 1, period, true);
+                    *left -= 1;
+                    *last = period;
+                    is_kept = true;
                 }
             }
             if !is_kept {

@@ -109,7 +109,8 @@ impl Increments {
     async fn run_once(&self) {
         let mut attempts = self.attempts.lock().await;
         let Some((state, store)) = self.meta.applied_state().zip(self.stores.url()) else {
-            (*attempts, *self.last.lock()) = (RecentAttempts::default(), None);
+            *attempts = RecentAttempts::default();
+            *self.last.lock() = None;
             return;
         };
         let tables = tables(&state);
@@ -256,7 +257,8 @@ impl Increments {
             ..next.get().clone()
         });
         catalog.add_increment(&increment).await?;
-        (attempts.has_succeeded, *self.last.lock()) = (true, Some((url, Arc::clone(&increment))));
+        attempts.has_succeeded = true;
+        *self.last.lock() = Some((url, Arc::clone(&increment)));
         Ok(AddedIncrement {
             catalog,
             is_complete: next.is_complete(),

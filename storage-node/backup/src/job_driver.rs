@@ -117,7 +117,10 @@ impl JobDriver {
         let applied = self.meta.applied_state();
         match &applied {
             Some(state) => self.follow_schedules(state).await,
-            None => (self.newest, self.test) = (NewestBackup::default(), TestDriver::default()),
+            None => {
+                self.newest = NewestBackup::default();
+                self.test = TestDriver::default();
+            }
         }
         // Most clusters have nothing else to do here most of the time. To see that needs no other node.
         let has_work = |state: Arc<MetaState>| {
@@ -161,7 +164,8 @@ impl JobDriver {
         };
         match result {
             Ok(step) => {
-                (self.retry_at, self.error_pause) = (None, MIN_ERROR_PAUSE);
+                self.retry_at = None;
+                self.error_pause = MIN_ERROR_PAUSE;
                 match step {
                     Step::Next => true,
                     Step::Wait => false,
@@ -175,7 +179,8 @@ impl JobDriver {
                 tracing::warn!(job = job.id, problem, "a backup or restore makes no progress");
                 progress.update(&job, |known| known.problem = problem);
                 // The store is opened again, with the current credentials.
-                (self.backup, self.restore) = (None, None);
+                self.backup = None;
+                self.restore = None;
                 self.retry_at = Some(clock::now() + self.error_pause);
                 self.error_pause = (self.error_pause * 2).min(MAX_ERROR_PAUSE);
                 false
@@ -204,8 +209,11 @@ impl JobDriver {
     }
 
     fn forget_job(&mut self) {
-        (self.backup, self.restore, self.last_progress) = (None, None, None);
-        (self.retry_at, self.incomplete_since) = (None, None);
+        self.backup = None;
+        self.restore = None;
+        self.last_progress = None;
+        self.retry_at = None;
+        self.incomplete_since = None;
         self.error_pause = MIN_ERROR_PAUSE;
     }
 

@@ -125,7 +125,8 @@ impl BackupMonitor {
                 })
             }
             None => {
-                (known.checked_after, known.check) = (None, None);
+                known.checked_after = None;
+                known.check = None;
                 self.meta.record_backup_damage(None);
                 false
             }
@@ -153,8 +154,9 @@ impl BackupMonitor {
         let inputs = Some((store.clone(), [ended, tested].map(|job| job.map(|job| job.id.clone()))));
         let is_due = known.next_check.is_none_or(|at| at <= clock::now()) || known.checked_after != inputs;
         if self.is_check_requested.swap(false, Ordering::Relaxed) || is_due {
-            (known.checked_after, known.check, known.next_check) =
-                (inputs, None, Some(clock::now() + RETRY_INTERVAL));
+            known.checked_after = inputs;
+            known.check = None;
+            known.next_check = Some(clock::now() + RETRY_INTERVAL);
             known.failed_checks += 1;
             let catalog = Catalog::new(self.stores.open(store)?, cluster);
             let latest_ms = ended.map_or(now_ms, |job| job.ended_ms.max(now_ms));
@@ -166,7 +168,8 @@ impl BackupMonitor {
             };
             self.meta.record_backup_damage(check.damage.clone());
             known.failed_checks = 0;
-            (known.check, known.next_check) = (Some(check), Some(clock::now() + CHECK_INTERVAL));
+            known.check = Some(check);
+            known.next_check = Some(clock::now() + CHECK_INTERVAL);
         }
         let Some(check) = &known.check else { return Ok(false) };
         let last = self.increments.last_in(store).unwrap_or_default();
@@ -220,7 +223,8 @@ impl StoreCheck {
         checked.extend(numbers.skip_while(|number| *number < first).take(CHECKED_OLD_INCREMENTS));
         if !checked.is_empty() {
             try_join_all(checked.into_iter().map(|number| catalog.check_increment(number))).await?;
-            (*cursor, inventory) = (first + CHECKED_OLD_INCREMENTS as u64, Inventory::read(catalog).await?);
+            inventory = Inventory::read(catalog).await?;
+            *cursor = first + CHECKED_OLD_INCREMENTS as u64;
         }
         let mut damage = inventory.known_damage().await?.map(|why| (Kind::OldBackupDamaged, why));
         for table in &backup.tables {

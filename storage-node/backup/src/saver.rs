@@ -122,7 +122,8 @@ impl Saver {
             if state.moment == request.moment {
                 return Err(failure::invalid("writes were held for this moment before: choose a new id"));
             }
-            (state.moment, state.held) = (request.moment.clone(), Vec::new());
+            state.moment = request.moment.clone();
+            state.held = Vec::new();
         }
         let groups = self.groups.all().into_iter();
         let led = groups.filter(|group| group.group != PartitionId::META && group.is_leader());

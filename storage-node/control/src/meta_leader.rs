@@ -310,7 +310,8 @@ impl MetaLeader {
     /// Records the age of the newest backup, and for how long a successful restore test is overdue.
     pub fn record_backups(&self, backups: BackupAge, overdue_test_ms: Option<u64>) {
         let reports = &mut self.reports.lock().reports;
-        (reports.backups, reports.overdue_test_ms) = (backups, overdue_test_ms);
+        reports.backups = backups;
+        reports.overdue_test_ms = overdue_test_ms;
     }
 
     /// When the newest complete backup was started. None: it is not known, or this node is not the

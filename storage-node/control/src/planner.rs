@@ -80,7 +80,8 @@ impl Planner {
         })
         .await;
         let until = clock::now() + (started.elapsed() * 100).clamp(MIN_PLAN_AGE, MAX_PLAN_AGE);
-        (memory.rebalancer, memory.last) = (rebalancer, Some((inputs, Arc::clone(&plan), until)));
+        memory.rebalancer = rebalancer;
+        memory.last = Some((inputs, Arc::clone(&plan), until));
         plan
     }
 }

@@ -218,7 +218,8 @@ pub(crate) async fn purge_logs(
         let written = log.metrics().bytes();
         let until_next_check = (written - seen) as f64 * PURGE_CHECK_INTERVAL.div_duration_f64(pause);
         let is_near = written - bytes + until_next_check as u64 >= threshold;
-        (pause, seen) = (if is_near { BUSY_PURGE_CHECK_INTERVAL } else { PURGE_CHECK_INTERVAL }, written);
+        pause = if is_near { BUSY_PURGE_CHECK_INTERVAL } else { PURGE_CHECK_INTERVAL };
+        seen = written;
         let needs_space = disk.is_nearly_full() && disk.has_room_for_file();
         let interval = if needs_space { PURGE_INTERVAL_NEARLY_FULL } else { PURGE_INTERVAL };
         // On a nearly full disk, the logs are purged without new writes too: followers that needed
@@ -236,7 +237,8 @@ pub(crate) async fn purge_logs(
         if let Err(error) = log.free_space().await {
             fatal::stop("cannot purge the log", &error);
         }
-        (bytes, last) = (written, clock::now());
+        bytes = written;
+        last = clock::now();
     }
 }
 

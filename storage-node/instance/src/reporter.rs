@@ -121,7 +121,8 @@ impl Reporter {
                 if let Some(mut response) = self.send(report).await {
                     self.meta.record_problems(std::mem::take(&mut response.problems));
                     known = self.apply_response(&response, sent.elapsed()).await;
-                    (reported, reported_to) = (leads, meta_leader);
+                    reported = leads;
+                    reported_to = meta_leader;
                 }
                 last = Some(clock::now());
             }

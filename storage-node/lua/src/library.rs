@@ -114,7 +114,8 @@ fn array_shape(budget: &Budget, table: &Table) -> Result<Option<(usize, usize)>>
     for pair in table.pairs::<Value, Value>() {
         budget.step()?;
         let Value::Integer(index @ 1..) = pair?.0 else { return Ok(None) };
-        (largest, count) = (largest.max(index as usize), count + 1);
+        largest = largest.max(index as usize);
+        count += 1;
     }
     Ok(Some((largest, count)))
 }

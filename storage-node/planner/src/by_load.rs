@@ -73,7 +73,8 @@ pub(super) fn balance_load<'a>(
         if available.iter().any(|node| copied[node] > max_copied_bytes) {
             outcome.needs_more_bytes = true;
         } else {
-            (outcome.layout, best) = (Some(draft), Some(after));
+            outcome.layout = Some(draft);
+            best = Some(after);
         }
     };
     for steps in [Steps::Transfers, Steps::All] {

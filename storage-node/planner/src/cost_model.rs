@@ -59,7 +59,8 @@ impl<'a> CostModel<'a> {
             let least = members.iter().map(|(_, time)| time.limit * MIN_CAPACITY).fold(0.0, f64::max);
             let cores = members.iter().map(|(_, time)| usable_cores(time)).sum::<f64>().max(least);
             for (node, time) in &members {
-                (capacity[*node], used[*node]) = (time.limit.min(cores), time.used);
+                capacity[*node] = time.limit.min(cores);
+                used[*node] = time.used;
             }
             let together = if members.len() > 1 { cores * SHARED_CAPACITY } else { cores };
             machines.push((members.iter().map(|(node, _)| *node).collect(), together));

@@ -136,7 +136,8 @@ impl Rebalancer {
         if !oversized.is_empty() {
             let is_free = |partition: PartitionId| oversized.iter().all(|split| split.partition != partition);
             plan.moves.retain(|order| is_free(order.partition()));
-            (plan.splits, plan.merges) = (oversized, Vec::new());
+            plan.splits = oversized;
+            plan.merges = Vec::new();
         }
         plan
     }
@@ -146,7 +147,8 @@ impl Rebalancer {
         let available: Vec<NodeId> =
             current.nodes.available.iter().map(|node| current.nodes.id(node)).collect();
         if self.available.as_ref().is_none_or(|(known, _)| *known != available) {
-            (self.available, self.target) = (Some((available, now_ms)), None);
+            self.available = Some((available, now_ms));
+            self.target = None;
             self.next_search_ms = now_ms + LOAD_WINDOW_MS;
         }
         let rate = |partition: &DraftPartition| cluster.loads.of_range(partition.table, partition.buckets);
@@ -211,7 +213,8 @@ impl Rebalancer {
         let plan = target.next_steps(cluster, current).filter(|_| now_ms < since_ms + TARGET_TIMEOUT_MS);
         if plan.is_none() {
             // The next search must not see the processor time of the old layout, or of the copies.
-            (self.target, self.next_search_ms) = (None, now_ms + LOAD_WINDOW_MS);
+            self.target = None;
+            self.next_search_ms = now_ms + LOAD_WINDOW_MS;
         }
         plan
     }

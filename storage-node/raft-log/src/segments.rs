@@ -238,7 +238,8 @@ impl Writer {
             let (file, length) = self.files.create(self.current.number + 1, self.current.length)?;
             let next = Segment { number: self.current.number + 1, length, ..Segment::default() };
             self.full.push_back(std::mem::replace(&mut self.current, next));
-            (self.file, self.offset) = (file, 0);
+            self.file = file;
+            self.offset = 0;
             blocks.drain(..std::mem::take(&mut begin));
         }
         let written = self.file.write(&blocks, self.offset - begin as u64);

@@ -317,7 +317,8 @@ impl Proposals {
     pub(crate) fn close(&self) {
         {
             let mut queue = self.queue.lock();
-            (queue.closed, queue.hold) = (true, None);
+            queue.closed = true;
+            queue.hold = None;
         }
         self.reject_queued();
         self.arrived.notify_one();

@@ -89,7 +89,8 @@ fn common_positions(context: &mut Context<'_>, first: &[u8], second: &[u8]) -> R
     let mut column = second.len();
     while row > 0 && column > 0 {
         if first.get(row - 1) == second.get(column - 1) {
-            (row, column) = (row - 1, column - 1);
+            row -= 1;
+            column -= 1;
             positions.push((row, column));
         } else if length(&table, row - 1, column) > length(&table, row, column - 1) {
             row -= 1;

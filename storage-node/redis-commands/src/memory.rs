@@ -51,7 +51,8 @@ impl MemoryStore {
     pub fn run(&mut self, environment: Environment<'_>, words: &[Bytes]) -> Result<Reply> {
         let command =
             words.first().and_then(|name| crate::find(name)).ok_or_else(|| unknown_command(words))?;
-        (self.work_bytes, self.commands) = (0, self.commands + 1);
+        self.work_bytes = 0;
+        self.commands += 1;
         let seed = self.commands;
         Context::new(self, environment, seed).run(command, words)
     }

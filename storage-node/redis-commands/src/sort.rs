@@ -35,15 +35,20 @@ impl<'w> Options<'w> {
                 _ if is(name, "ALPHA") => options.is_alpha = true,
                 [offset, count, others @ ..] if is(name, "LIMIT") => {
                     options.offset = usize::try_from(integer(offset)?).unwrap_or(0);
-                    (options.count, words) = (usize::try_from(integer(count)?).ok(), others);
+                    options.count = usize::try_from(integer(count)?).ok();
+                    words = others;
                 }
-                [pattern, others @ ..] if is(name, "BY") => (options.by, words) = (Some(pattern), others),
+                [pattern, others @ ..] if is(name, "BY") => {
+                    options.by = Some(pattern);
+                    words = others;
+                }
                 [pattern, others @ ..] if is(name, "GET") => {
                     options.get.push(pattern);
                     words = others;
                 }
                 [key, others @ ..] if may_store && is(name, "STORE") => {
-                    (options.target, words) = (Some(key), others);
+                    options.target = Some(key);
+                    words = others;
                 }
                 _ => return Err(Error::syntax()),
             }

@@ -181,7 +181,8 @@ impl Scrubber {
                     return VerifiedFiles { is_complete: true, ..files };
                 }
                 Ok(VerifyFileResponse { number, last, bytes, is_damaged }) => {
-                    (request, failures) = (VerifyFileRequest { after: number, last }, 0);
+                    request = VerifyFileRequest { after: number, last };
+                    failures = 0;
                     files.verified += 1;
                     files.damaged += u64::from(is_damaged);
                     self.pace(began, bytes, 1).await;

@@ -321,7 +321,9 @@ fn clear(buckets: &BTreeSet<Bucket>, state: &dyn StateEngine, owned: &Descriptor
 
 /// Continues after a gap: a restore needs a backup from after this revision.
 fn restart(run: &mut SavedHistory, revision: u64) {
-    (run.complete_after, run.previous_revision, run.revision) = (revision, revision, revision);
+    run.complete_after = revision;
+    run.previous_revision = revision;
+    run.revision = revision;
 }
 
 /// The revision after which the partition records all changes that a backup needs. None: it does not, and

@@ -157,7 +157,8 @@ impl Damage {
     /// Forgets the damage of a state that was set aside.
     pub fn resolve_state(&self) {
         self.change(|state| {
-            (state.stored.state_files, state.stored.is_state_unusable) = (BTreeSet::new(), false);
+            state.stored.state_files = BTreeSet::new();
+            state.stored.is_state_unusable = false;
         });
     }
 
@@ -171,8 +172,10 @@ impl Damage {
         self.change(|state| {
             let is_deleted = |file: &PathBuf| file.try_exists().is_ok_and(|exists| !exists);
             if state.is_written && self.file.as_ref().is_some_and(is_deleted) {
-                (state.stored.incidents, state.stored.log) = (Vec::new(), None);
-                (state.is_written, state.has_disk_error) = (false, false);
+                state.stored.incidents = Vec::new();
+                state.stored.log = None;
+                state.is_written = false;
+                state.has_disk_error = false;
             }
         });
     }

@@ -78,7 +78,8 @@ impl<'a> Progress<'a> {
             state.ambiguous |= result
                 .as_ref()
                 .is_err_and(|failure| AttemptFailure::Rejected(failure.clone()).is_ambiguous());
-            (state.result, state.settled) = (Some(result), settled);
+            state.result = Some(result);
+            state.settled = settled;
         }
         let unsettled = self.states.iter().filter(|state| !state.settled);
         let failures = unsettled.filter_map(|state| state.result.as_ref()?.as_ref().err());

@@ -210,7 +210,8 @@ fn check_versions(attempts: &[Attempt]) -> Option<String> {
         if attempt.ended.is_some_and(|ended| ended < latest_begin) {
             return Some(format!("{attempt:?} ended before a write with a lower version began"));
         }
-        (before, latest_begin) = (Some(version), latest_begin.max(attempt.began));
+        before = Some(version);
+        latest_begin = latest_begin.max(attempt.began);
     }
     None
 }

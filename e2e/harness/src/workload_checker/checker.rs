@@ -92,7 +92,8 @@ impl Checker {
         }
         {
             let mut status = self.status.lock();
-            (status.first_write_at, status.waiting) = (Some(unix_millis()), None);
+            status.first_write_at = Some(unix_millis());
+            status.waiting = None;
         }
         let load = Load {
             table: settings.table.clone(),
@@ -147,7 +148,8 @@ impl Checker {
             paced.reset();
         }
         let mut status = self.status.lock();
-        (status.http_writes, status.http_errors) = (0, Vec::new());
+        status.http_writes = 0;
+        status.http_errors = Vec::new();
         report
     }
 

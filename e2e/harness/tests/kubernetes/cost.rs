@@ -79,7 +79,9 @@ async fn two_hundred_tables(stage: &mut Stage) -> anyhow::Result<()> {
     let began = stage.elapsed();
     for number in 0..TABLES {
         let mut table = samples::table(&format!("table-{number:03}"), "orders");
-        (table.spec.partitions, table.spec.buckets, table.spec.replicas) = (1, 1, 1);
+        table.spec.partitions = 1;
+        table.spec.buckets = 1;
+        table.spec.replicas = 1;
         stage.declare(&table).await?;
     }
     stage.await_tables().await?;

@@ -22,7 +22,8 @@ const REPLICAS: usize = 3;
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::cluster("orders", NODES.try_into()?);
     let storage = &mut orders.spec.pools[0].storage;
-    (storage.size, storage.max_size) = (ByteQuantity::from(BYTES), Some(ByteQuantity::from(MAX_BYTES)));
+    storage.size = ByteQuantity::from(BYTES);
+    storage.max_size = Some(ByteQuantity::from(MAX_BYTES));
     storage.storage_class_name = Some("limited".to_owned());
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     let (pod, replica_count) =

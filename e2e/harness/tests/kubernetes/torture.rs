@@ -225,7 +225,8 @@ impl FaultInjector<'_> {
         let name = |number: usize| format!("additional-{number:03}");
         for number in self.tables..tables {
             let mut table = samples::table(&name(number), "orders");
-            (table.spec.partitions, table.spec.deletion_policy) = (1, Retention::Delete);
+            table.spec.partitions = 1;
+            table.spec.deletion_policy = Retention::Delete;
             self.stage.declare(&table).await?;
         }
         for number in tables..self.tables {

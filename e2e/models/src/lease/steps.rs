@@ -13,7 +13,9 @@ impl Replica {
             return false;
         }
         self.released &= self.term == term;
-        (self.term, self.committed, self.role) = (term, true, Role::Follower);
+        self.term = term;
+        self.committed = true;
+        self.role = Role::Follower;
         self.abstains_for = if self.released { 0 } else { ELECTION_TIMEOUT };
         true
     }
@@ -60,9 +62,11 @@ impl Lease {
         let written = leader.written + u8::from(serves);
         let follower = &mut group.replicas[with];
         // The follower learns with the next message that the entry is committed.
-        (follower.written, follower.applied) = (written, follower.applied.max(leader.applied));
+        follower.written = written;
+        follower.applied = follower.applied.max(leader.applied);
         let leader = &mut group.replicas[from];
-        (leader.written, leader.applied) = (written, written);
+        leader.written = written;
+        leader.applied = written;
         if let Role::Leader { serves, .. } = &mut leader.role {
             *serves = true;
         }
@@ -120,7 +124,8 @@ impl Lease {
             replica.vote_guard = 0;
         }
         if follows {
-            (replica.abstains_for, replica.released) = (0, true);
+            replica.abstains_for = 0;
+            replica.released = true;
             if by == to {
                 return replica.start_election(true);
             }

@@ -120,7 +120,8 @@ impl Node {
                 done
             }
             (Command::Split { epoch }, Upper::None) if epoch == self.epoch + 1 || !checks_epoch => {
-                (self.epoch, self.is_whole) = (epoch, false);
+                self.epoch = epoch;
+                self.is_whole = false;
                 self.upper = Upper::Some { runs: false, applied: 0, epoch, frozen: false };
                 true
             }
@@ -128,19 +129,22 @@ impl Node {
                 if !self.is_whole && (epoch == self.epoch + 1 || !checks_epoch) =>
             {
                 self.is_missing_state |= !self.is_frozen();
-                (self.epoch, self.is_whole) = (epoch, true);
+                self.epoch = epoch;
+                self.is_whole = true;
                 true
             }
             (Command::Freeze { epoch: to }, Upper::Some { epoch, frozen, .. })
                 if !*frozen && (to == *epoch + 1 || !checks_epoch) =>
             {
-                (*epoch, *frozen) = (to, true);
+                *epoch = to;
+                *frozen = true;
                 true
             }
             (Command::Thaw { epoch: to }, Upper::Some { epoch, frozen, .. })
                 if *epoch < to || !checks_epoch =>
             {
-                (*epoch, *frozen) = (to, false);
+                *epoch = to;
+                *frozen = false;
                 true
             }
             _ => false,

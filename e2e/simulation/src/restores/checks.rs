@@ -107,7 +107,8 @@ impl Scenario {
     pub(super) async fn lose_cluster(&mut self) -> anyhow::Result<()> {
         let lost = self.cluster;
         let known = self.tables.len();
-        (self.cluster, self.marks) = (lost + 1, Vec::new());
+        self.cluster = lost + 1;
+        self.marks = Vec::new();
         self.interrupt(Outage::Loss { successor: self.cluster }).await?;
         let source = Some(BackupSource { cluster_name: BACKUP_NAME.to_owned(), ..BackupSource::default() });
         let request = RestoreClusterRequest { source, to: String::new() };
@@ -184,7 +185,8 @@ impl Scenario {
                 result = Err(self.clear_error(error)?);
                 break;
             }
-            (result, exists) = (Box::pin(self.await_table(name)).await?, true);
+            result = Box::pin(self.await_table(name)).await?;
+            exists = true;
             if result.is_ok() {
                 break;
             }

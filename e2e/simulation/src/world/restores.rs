@@ -63,7 +63,8 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     while !world.step()? {
         let Some(outage) = outage.take() else { continue };
         if let Outage::Loss { successor } = outage {
-            (world.sites, world.checks) = (new_sites(successor), Checks::default());
+            world.sites = new_sites(successor);
+            world.checks = Checks::default();
             current.replace(world.sites.clone());
         }
         (0..nodes).for_each(|node| world.restart(node));

@@ -90,7 +90,8 @@ async fn a_rejected_backup_is_tried_again_and_a_failed_one_is_not() {
     {
         let mut script = admin.script.lock();
         let job = script.status.job.as_mut().unwrap().job.as_mut().unwrap();
-        (job.ended_ms, job.failure) = (3_000, "the disk is full".to_owned());
+        job.ended_ms = 3_000;
+        job.failure = "the disk is full".to_owned();
     }
     for _ in 0..2 {
         reconcile_at(&declared(&server, "first"), &context, Timestamp::now()).await.unwrap();
@@ -146,7 +147,8 @@ async fn argo_cd_shows_the_health_of_a_backup() {
     let end = |failure: &str| {
         let mut script = admin.script.lock();
         let job = script.status.job.as_mut().unwrap().job.as_mut().unwrap();
-        (job.ended_ms, job.failure) = (3_000, failure.to_owned());
+        job.ended_ms = 3_000;
+        job.failure = failure.to_owned();
     };
     admin.script.lock().backup_error = Some(Status::failed_precondition("this cluster has no backup store"));
     assert_eq!(health("first", 1).await, "Degraded");

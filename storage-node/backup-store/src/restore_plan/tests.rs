@@ -70,7 +70,8 @@ impl History {
     /// Adds an increment every ten seconds.
     async fn run_until(&mut self, second: u64) -> &mut Self {
         while self.second < second {
-            (self.second, self.increments) = (self.second + 10, self.increments + 1);
+            self.second += 10;
+            self.increments += 1;
             let started_ms = START_MS + self.second * 1_000;
             let saved = self.tables.iter().filter(|table| is_continuous(table)).flat_map(|table| {
                 [(0, 3), (4, 7)].map(|(first_bucket, last_bucket)| SavedHistory {
@@ -172,7 +173,8 @@ async fn a_time_is_restored_from_the_newest_backup_before_it() {
     let mut history = History::new();
     history.run_until(100).await.back_up().await.run_until(290).await;
     // The store was away for so long that the nodes have discarded changes.
-    (history.second, history.complete_after) = (390, 395);
+    history.second = 390;
+    history.complete_after = 395;
     history.run_until(450).await;
     let before_the_gap = history.inventory().await.plan_table("orders", "", "").await.unwrap().restore;
     assert_eq!(
@@ -303,7 +305,8 @@ async fn increments_are_deleted_with_the_last_backup_that_needs_them() {
 async fn the_changes_of_two_timelines_are_never_mixed() {
     let mut history = History::with_two_backups().await;
     history.mark("old", 55).await.unwrap();
-    (history.timeline, history.lost_revisions) = (1, 400);
+    history.timeline = 1;
+    history.lost_revisions = 400;
     history.tables[1].name = "renamed".to_owned();
     history.run_until(1_100).await;
     assert_eq!(history.plan("", "").await, Ok([500, 51, 60, 600]));
@@ -312,7 +315,8 @@ async fn the_changes_of_two_timelines_are_never_mixed() {
     assert!(cluster.tables[0].restore.left_out.contains("was set back"));
     history.assert_error(&time(1_050_000), "the cluster was set back before then").await;
 
-    (history.timeline, history.lost_revisions) = (2, 1_000);
+    history.timeline = 2;
+    history.lost_revisions = 1_000;
     history.run_until(1_200).await.back_up().await.run_until(1_250).await;
     assert_eq!(history.plan("", "").await, Ok([1_200, 121, 125, 1_250]));
     assert_eq!(history.plan("", "old").await, Ok([500, 51, 55, 550]));
@@ -334,8 +338,8 @@ async fn a_table_with_the_id_and_name_of_a_lost_one_is_another_table() {
 async fn a_restore_to_a_time_has_the_definition_of_that_time() {
     let mut history = History::with_two_backups().await;
     for second in [605, 615] {
-        (history.tables[0].default_ttl_ms, history.tables[0].altered_ms) =
-            (second, START_MS + second * 1_000);
+        history.tables[0].default_ttl_ms = second;
+        history.tables[0].altered_ms = START_MS + second * 1_000;
         history.run_until(second + 5).await;
     }
     for (after_ms, ttl_ms) in [(500_001, 0), (604_999, 0), (605_000, 605), (614_999, 605), (615_000, 615)] {
@@ -360,7 +364,8 @@ async fn a_mark_after_a_gap_needs_a_backup_and_keeps_it() {
     let mut history = History::new();
     history.run_until(100).await.back_up().await.run_until(110).await;
     check(&history).await.unwrap();
-    (history.second, history.complete_after) = (DAY, DAY);
+    history.second = DAY;
+    history.complete_after = DAY;
     history.run_until(DAY + 10).await;
     assert!(matches!(check(&history).await, Err(BackupError::NotRestorable(_))));
     history.back_up().await.run_until(DAY + 20).await.back_up().await.run_until(DAY + 30).await;
@@ -381,7 +386,8 @@ async fn a_later_backup_with_an_earlier_clock_does_not_hide_a_mark() {
     history.mark("mark", 60).await.unwrap();
     let mut later = history.catalog.manifest(&backup_id(500)).await.unwrap();
     later.source = Some(history.catalog.source(String::new(), &backup_id(600)));
-    (later.tables[0].files[0].revision, later.tables[0].files[0].clock_ms) = (601, START_MS + 600_000);
+    later.tables[0].files[0].revision = 601;
+    later.tables[0].files[0].clock_ms = START_MS + 600_000;
     history.catalog.finish(&later).await.unwrap();
     assert_eq!(history.plan("", "mark").await, Ok([500, 51, 60, 600]));
 }

@@ -97,7 +97,9 @@ impl JobDriver {
         }
         let total_bytes = job.tables.iter().map(|table| table.bytes).sum();
         self.progress.update(job, |known| {
-            (known.bytes, known.total_bytes, known.problem) = (bytes, total_bytes, problem);
+            known.bytes = bytes;
+            known.total_bytes = total_bytes;
+            known.problem = problem;
         });
         step
     }

@@ -80,7 +80,9 @@ impl JobDriver {
         let (decision, progress) = decide(state, &self.meta.view(), tables);
         if let Some(RestoreProgress { bytes, total_bytes, problem, .. }) = progress {
             self.progress.update(test, |known| {
-                (known.bytes, known.total_bytes, known.problem) = (bytes, total_bytes, problem);
+                known.bytes = bytes;
+                known.total_bytes = total_bytes;
+                known.problem = problem;
             });
         }
         match decision {

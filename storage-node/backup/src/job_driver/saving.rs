@@ -213,7 +213,9 @@ impl JobDriver {
             }
         }
         self.progress.update(job, |known| {
-            (known.bytes, known.total_bytes, known.problem) = (bytes, total_bytes.max(bytes), problem);
+            known.bytes = bytes;
+            known.total_bytes = total_bytes.max(bytes);
+            known.problem = problem;
         });
         backup.end_round(state, &pending);
         Ok(if has_new_files { Step::Next } else { Step::Wait })
@@ -238,7 +240,9 @@ impl JobDriver {
         let files = manifest.tables.iter().flat_map(|table| &table.files);
         let bytes: u64 = files.map(|file| file.bytes).sum();
         self.progress.update(job, |known| {
-            (known.bytes, known.total_bytes, known.problem) = (bytes, bytes, String::new());
+            known.bytes = bytes;
+            known.total_bytes = bytes;
+            known.problem = String::new();
         });
         self.delete_expired(job, &backup.catalog).await;
         Ok(Step::End(String::new()))

@@ -95,7 +95,8 @@ impl JobDriver {
                 self.newest.started_ms = self.newest.started_ms.max(complete.map(|job| job.started_ms));
             }
         }
-        (self.newest.job, self.newest.listed_at) = (job, Some(clock::now()));
+        self.newest.job = job;
+        self.newest.listed_at = Some(clock::now());
     }
 
     async fn list(&self, store: &StoreUrl, state: &MetaState) -> Result<Vec<String>, Problem> {

@@ -192,7 +192,9 @@ async fn save_table(
                 (unsaved, encoder, bytes, has_more)
             });
             let (returned, encoded, bytes, step) = step.await;
-            (unsaved, encoder, has_more) = (returned, encoded, step?);
+            has_more = step?;
+            unsaved = returned;
+            encoder = encoded;
             attempt.bytes += bytes;
             upload.write(encoder.take()).await?;
         }

@@ -86,7 +86,8 @@ impl NodeBackup {
                 (reader, has_more)
             });
             let (returned, step) = step.await;
-            (reader, has_more) = (returned, step?);
+            has_more = step?;
+            reader = returned;
             let bytes = reader.encoder.take();
             if !bytes.is_empty() {
                 written += bytes.len() as u64;

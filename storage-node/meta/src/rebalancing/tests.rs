@@ -138,7 +138,8 @@ impl World {
         let mut rebalancer = std::mem::take(&mut self.rebalancer);
         let started = Instant::now();
         let plan = plan(&mut rebalancer, &self.state, &self.observed(), true);
-        (self.rebalancer, self.longest_plan) = (rebalancer, self.longest_plan.max(started.elapsed()));
+        self.rebalancer = rebalancer;
+        self.longest_plan = self.longest_plan.max(started.elapsed());
         plan
     }
 
@@ -330,7 +331,8 @@ fn a_hundred_nodes_with_fifty_terabytes() {
             must(&mut world.state, node_state(2, NodeState::Draining));
         }
         let before = world.bytes_by_node();
-        (world.copied_bytes, world.longest_plan) = (0, Duration::ZERO);
+        world.copied_bytes = 0;
+        world.longest_plan = Duration::ZERO;
         world.settle();
         let after = world.bytes_by_node();
         // No plan reaches this layout with fewer bytes.

@@ -218,7 +218,8 @@ impl World {
         let lower = map.partitions.get_mut(&partition).unwrap();
         assert!(lower.buckets.first < at && at <= lower.buckets.last);
         let mut upper = Partition { id, ..lower.clone() };
-        (lower.buckets.last, upper.buckets.first) = (Bucket(at.0 - 1), at);
+        lower.buckets.last = Bucket(at.0 - 1);
+        upper.buckets.first = at;
         map.partitions.insert(id, upper);
         leaders.insert(id, leaders[&partition]);
     }

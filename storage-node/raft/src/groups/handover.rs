@@ -40,7 +40,8 @@ impl Groups {
             let left = leading();
             // Nodes that shut down at the same time may transfer the same groups to each other.
             if left.len() < fewest {
-                (fewest, last_progress) = (left.len(), clock::now());
+                fewest = left.len();
+                last_progress = clock::now();
             }
             let excluded = excluded.iter().copied().chain(self.unreachable()).collect();
             let mut continues = last_progress.elapsed() < TRANSFER_STALL_TIMEOUT;

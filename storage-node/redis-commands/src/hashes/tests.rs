@@ -43,7 +43,8 @@ fn a_scan_returns_each_lasting_field_once() {
         assert!(fields.len() <= 10 && fields.iter().all(|field| found.insert(text_of(field))));
         store.run_line(&format!("HDEL h goes-{round}"));
         store.run_line(&format!("HSET h comes-{round} a"));
-        (cursor, round) = (text_of(&parts[0]), round + 1);
+        cursor = text_of(&parts[0]);
+        round += 1;
     }
     assert_eq!(found.len(), 500);
 }

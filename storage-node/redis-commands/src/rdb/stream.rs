@@ -69,7 +69,8 @@ impl StreamReader {
                 return Ok(Some(entry));
             }
             let Some(remaining) = self.remaining_nodes.checked_sub(1) else { break };
-            (self.remaining_nodes, self.node) = (remaining, TreeNode::read(input)?);
+            self.node = TreeNode::read(input)?;
+            self.remaining_nodes = remaining;
         }
         let Some(groups) = self.remaining_groups else { return self.read_ids(input).map(Some) };
         if let Some(element) = self.group.next_element(input, self.version)? {
@@ -91,7 +92,8 @@ impl StreamReader {
         let mut max_deleted_id = id_word(0);
         if self.version >= 2 {
             read_id(input)?;
-            (max_deleted_id, added) = (read_id(input)?, input.length()?);
+            max_deleted_id = read_id(input)?;
+            added = input.length()?;
         }
         self.remaining_groups = Some(input.length()?);
         Ok(vec!["ids".into(), last_id, max_deleted_id, added.to_string().into()])
@@ -174,7 +176,8 @@ impl Group {
         }
         if self.remaining_ids == 0 && std::mem::take(&mut self.has_rejected_ids) {
             // Each pending entry needs a consumer here. Others can claim them from this one.
-            (self.consumer, self.remaining_ids) = (Bytes::new(), input.length()?);
+            self.remaining_ids = input.length()?;
+            self.consumer = Bytes::new();
         }
         let Some(remaining) = self.remaining_ids.checked_sub(1) else { return Ok(None) };
         self.remaining_ids = remaining;

@@ -104,7 +104,9 @@ impl Query {
             match others {
                 _ if is_reply && is(option, "WITHSCORES") => with_scores = true,
                 [first, second, others @ ..] if is(option, "LIMIT") => {
-                    (offset, count, options) = (integer(first)?, integer(second)?, others);
+                    offset = integer(first)?;
+                    count = integer(second)?;
+                    options = others;
                 }
                 _ if from.is_none() && is(option, "REV") => from = Some(End::Max),
                 _ if by.is_none() && is(option, "BYSCORE") => by = Some(RangeKind::Score),

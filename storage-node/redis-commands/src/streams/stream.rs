@@ -99,13 +99,15 @@ impl Stream {
     pub(crate) fn append(&mut self, context: &mut Context<'_>, id: Id, fields: &[Bytes]) -> Result<()> {
         let mut encoded = BytesMut::new();
         fields.iter().for_each(|field| put_block(&mut encoded, field));
-        (self.last_id, self.entries_added) = (id, self.entries_added.saturating_add(1));
+        self.last_id = id;
+        self.entries_added = self.entries_added.saturating_add(1);
         self.tree_to_change(context, ENTRIES).insert(id.key(&[]), encoded.freeze()).map(drop)
     }
 
     pub(crate) fn delete(&mut self, context: &mut Context<'_>, id: Id) -> Result<()> {
         if self.tree(context, ENTRIES).remove(&id.key(&[]))?.is_some() {
-            (self.max_deleted_id, self.is_changed) = (self.max_deleted_id.max(id), true);
+            self.max_deleted_id = self.max_deleted_id.max(id);
+            self.is_changed = true;
         }
         Ok(())
     }

@@ -51,7 +51,8 @@ impl TableState {
     fn repay(&mut self, max_rate: u32, nodes: usize, now: Instant) -> (f64, f64) {
         let share = share(max_rate, self.demand, self.usage.rate, nodes);
         let (debt, at) = self.debt.get_or_insert((0.0, now));
-        (*debt, *at) = ((*debt - share * now.duration_since(*at).as_secs_f64()).max(0.0), now);
+        *debt = (*debt - share * now.duration_since(*at).as_secs_f64()).max(0.0);
+        *at = now;
         (share, *debt - share)
     }
 

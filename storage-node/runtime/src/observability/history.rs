@@ -226,14 +226,16 @@ impl Response {
                 step.tables.iter_mut().for_each(|table| table.table.clear());
             }
             Detail::Tables => {
-                (step.usage, step.partitions) = (None, Vec::new());
+                step.usage = None;
+                step.partitions = Vec::new();
                 let is_other = |table: &TableOperations| {
                     !request.tables.is_empty() && !request.tables.contains(&table.table)
                 };
                 step.tables.iter_mut().filter(|table| is_other(table)).for_each(|table| table.table.clear());
             }
             Detail::Partitions => {
-                (step.usage, step.tables) = (None, Vec::new());
+                step.usage = None;
+                step.tables = Vec::new();
                 let wanted = &request.partitions;
                 step.partitions.retain(|found| wanted.is_empty() || wanted.contains(&found.partition));
             }

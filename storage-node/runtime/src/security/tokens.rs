@@ -250,7 +250,8 @@ impl Tokens {
         let verifier = issuer.and_then(|issuer| Verifier::new(issuer)).map(Arc::new);
         let mut state = self.0.write();
         state.verified.clear();
-        (state.issuer, state.verifier) = (issuer.cloned(), verifier);
+        state.issuer = issuer.cloned();
+        state.verifier = verifier;
     }
 
     /// Whether tokens can be verified.

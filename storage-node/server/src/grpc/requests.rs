@@ -104,7 +104,9 @@ impl Inbox {
         let rest =
             if self.backlog.len() < max_bytes { self.unacknowledged } else { STREAM_WINDOW_BYTES as usize };
         if let Err(error) = self.memory.resize(self.memory.bytes().max(self.backlog.len() + rest)) {
-            (self.body, self.backlog, self.error) = (Body::empty(), BytesMut::new(), Some(no_memory(error)));
+            self.body = Body::empty();
+            self.backlog = BytesMut::new();
+            self.error = Some(no_memory(error));
             self.flow = None;
             reader.wake();
         }
@@ -256,7 +258,8 @@ impl Requests {
 
     /// Takes the complete message. None: it is compressed, and will be read again.
     fn take_message(&mut self) -> Result<Option<(Bytes, MemoryReservation)>, Status> {
-        (self.timeout, self.turn) = (None, Turn::Unknown);
+        self.timeout = None;
+        self.turn = Turn::Unknown;
         let empty = self.memory.connection().empty_reservation();
         let message = std::mem::take(&mut self.message);
         let mut memory = std::mem::replace(&mut self.memory, empty);

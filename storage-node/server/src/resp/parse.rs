@@ -144,7 +144,8 @@ impl Parser {
                         }
                         // A count of zero or less is an empty request.
                         self.missing = usize::try_from(count).unwrap_or(0);
-                        (self.held_bytes, self.detached) = (0, 0);
+                        self.held_bytes = 0;
+                        self.detached = 0;
                         self.parts = Vec::with_capacity(self.missing.min(64));
                     }
                     Some(_) => {

@@ -217,7 +217,9 @@ impl State {
 
     /// Returns the contents, so that the caller can free them without the lock.
     fn clear(&mut self) -> impl Sized + use<> {
-        (self.bytes, self.fills, self.misses_while_full) = (0, 0, 0);
+        self.bytes = 0;
+        self.fills = 0;
+        self.misses_while_full = 0;
         std::mem::take(&mut self.scopes)
     }
 
@@ -308,7 +310,8 @@ impl Scope {
             let to = to.clone();
             self.covered.remove(&from);
             self.bytes -= size(&from, &to);
-            (start, end) = (start.min(from), end.max(to));
+            start = start.min(from);
+            end = end.max(to);
         }
         self.bytes += size(&start, &end);
         self.covered.insert(start, end);

@@ -93,7 +93,8 @@ pub async fn outlive_their_holders(apis: &[Api]) -> anyhow::Result<()> {
         let (_, token) = result.context("no waiter gets the lock of a killed holder")?;
         ensure!(token != last, "{} shares the token {token}", api.name);
         api.driver.kill().await?;
-        (last, waiting) = (token, others);
+        last = token;
+        waiting = others;
     }
     Ok(())
 }

@@ -58,7 +58,8 @@ async fn a_cluster_that_matches_its_spec_is_healthy() {
         };
         let active = v1::MoveStatus { r#move: Some((&order).into()), ..v1::MoveStatus::default() };
         let mut script = case.admin.script.lock();
-        (script.status.active_moves, script.moves) = (1, vec![active]);
+        script.status.active_moves = 1;
+        script.moves = vec![active];
     };
     assert_eq!(health_after(moving).await, "Healthy");
 }

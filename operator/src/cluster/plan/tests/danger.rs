@@ -35,10 +35,13 @@ fn an_outdated_label_does_not_skip_a_drain() {
 fn a_node_that_opens_its_data_is_not_replaced() {
     let mut world = World::settled(4);
     let pod = world.pod_mut("kv-a-1-0");
-    (pod.ready, pod.created, pod.identity) = (false, 0, Identity::Unknown);
+    pod.ready = false;
+    pod.created = 0;
+    pod.identity = Identity::Unknown;
     pod.running = Some(CurrentRun { since: 0, has_started: false });
     let node = world.node_mut("kv-a-1-0");
-    (node.alive, node.unreachable_seconds) = (false, 10_000);
+    node.alive = false;
+    node.unreachable_seconds = 10_000;
     assert!(world.plan().is_empty(), "{}", world.plan());
     let mut crashed = world.observed.clone();
     crashed.pods.iter_mut().for_each(|pod| pod.running = None);
@@ -161,7 +164,8 @@ fn a_node_that_comes_back_while_it_is_replaced_stays() {
     world.run(50);
     assert_eq!(world.node_mut("kv-a-3-0").state, NodeState::Draining);
     let pod = world.pod_mut("kv-a-3-0");
-    (pod.ready, pod.identity) = (true, Identity::Node(id(4)));
+    pod.ready = true;
+    pod.identity = Identity::Node(id(4));
     world.observed.machines.get_mut("m4").unwrap().ready = true;
     assert_snapshot!(world.run(50));
 }
@@ -174,7 +178,8 @@ fn a_stateful_set_scaled_down_by_another_client_is_restored_without_repair() {
     }
     world.observed.pods.retain(|pod| pod.seat.ordinal < 2);
     for node in world.view_mut().nodes.values_mut().filter(|node| node.name.as_str() > "kv-a-1-0") {
-        (node.alive, node.unreachable_seconds) = (false, 1_000);
+        node.alive = false;
+        node.unreachable_seconds = 1_000;
     }
     assert_snapshot!(world.run(50));
     assert!(world.view().tombstones.is_empty());

@@ -192,7 +192,8 @@ fn a_volume_does_not_grow_twice_for_the_same_reason() {
     let mut world = World::settled(3);
     world.intent.pools[0].max_storage = Some(100 * GIB);
     let node = world.node_mut("kv-a-1-0");
-    (node.disk_room, node.disk_total) = (Some(GIB / 2), 10 * GIB);
+    node.disk_room = Some(GIB / 2);
+    node.disk_total = 10 * GIB;
     world.run(50);
     assert!(world.observed.claims.iter().all(|claim| claim.requested == 13 * GIB));
 }

@@ -150,7 +150,8 @@ fn a_new_selector_and_class_move_all_nodes_without_a_missing_replica() {
     let mut world = local(3);
     ["z1", "z2", "z3"].into_iter().for_each(|zone| world.add_machine_to_new_group(zone));
     let pool = &mut world.intent.pools[0];
-    (pool.inputs, pool.storage_class) = (format!("one{NEW_GROUP}"), Some("fast".to_owned()));
+    pool.inputs = format!("one{NEW_GROUP}");
+    pool.storage_class = Some("fast".to_owned());
     world.match_machines();
     assert_snapshot!(run_fully_replicated(&mut world));
     world.assert_healthy_on(&["m4", "m5", "m6"]);
@@ -212,9 +213,11 @@ fn a_pause_of_updates_and_a_disabled_repair_hold() {
         let mut world = local(3);
         ["z1", "z2", "z3"].into_iter().for_each(|zone| world.add_machine_to_new_group(zone));
         let pool = &mut world.intent.pools[0];
-        (pool.inputs, pool.storage_class) = (format!("one{NEW_GROUP}"), Some("fast".to_owned()));
+        pool.inputs = format!("one{NEW_GROUP}");
+        pool.storage_class = Some("fast".to_owned());
         world.match_machines();
-        (world.intent.update.paused, world.intent.repair.enabled) = (is_paused, is_paused);
+        world.intent.update.paused = is_paused;
+        world.intent.repair.enabled = is_paused;
         let steps = world.run_for_an_hour();
         assert!(!steps.contains("create") && !steps.contains("- restart"), "{steps}");
         let expected = if is_paused { "updates.rollout is Paused" } else { "set repair.mode to Enabled" };

@@ -21,7 +21,8 @@ fn declare(world: &mut World, restore: &Value) {
         "spec": { "pools": [{ "name": "a" }], "backup": { "store": "s3://own" }, "restore": restore },
     });
     let valid = validate(&serde_json::from_value::<KVCluster>(cluster).unwrap(), "node:1", None).unwrap();
-    (world.intent.restore, world.intent.settings) = (valid.restore, valid.runtime_settings);
+    world.intent.restore = valid.restore;
+    world.intent.settings = valid.runtime_settings;
 }
 
 fn new_cluster(predecessor: Predecessor, restore: &Value) -> World {
@@ -108,7 +109,8 @@ fn a_failed_restore_is_repeated_until_it_is_skipped() {
     let mut world = new_cluster(Found(EARLIER), &Value::Null);
     world.run(50);
     let ended_ms = world.observed.now.unsigned_abs() * 1000;
-    (job(&mut world).ended_ms, job(&mut world).failure) = (ended_ms, "a file is damaged".to_owned());
+    job(&mut world).ended_ms = ended_ms;
+    job(&mut world).failure = "a file is damaged".to_owned();
     world.view_mut().tables = World::settled(3).view().tables.clone();
     assert!(decision(&world).starts_with("blocked: a file is damaged"));
     assert!(world.plan().is_empty(), "a backup would save a part of the data as the newest state");
@@ -142,7 +144,8 @@ fn kept_claims_need_no_store_and_only_a_cluster_without_tables_is_restored_again
     let mut world = new_cluster(Absent, &Value::Null);
     assert!(writes_backups(&mut world));
     world.view_mut().tables = World::settled(3).view().tables.clone();
-    (world.observed.recorded.restore_hash, world.observed.predecessor) = (None, Predecessor::Unknown);
+    world.observed.recorded.restore_hash = None;
+    world.observed.predecessor = Predecessor::Unknown;
     assert_eq!(decision(&world), "complete: ");
     declare(&mut world, &json!({ "to": "monday", "clusterId": intent(3).uid.to_string() }));
     assert!(decision(&world).starts_with("complete: spec.restore changes nothing"));

@@ -94,7 +94,8 @@ fn during_a_failing_change() -> World {
     world.intent.pools[0].inputs = "two".to_owned();
     world.run_until(50, |step| step.name() == "roll-back-template");
     let template = world.template_mut("a");
-    (template.inputs, template.update.failed) = ("two".to_owned(), None);
+    template.inputs = "two".to_owned();
+    template.update.failed = None;
     assert!(world.plan().to_string().contains("roll back pool a from template two to one"));
     world
 }
@@ -180,7 +181,10 @@ fn a_node_that_opens_its_data_is_left_to_start() {
     world.observed.now += 10_000;
     let running = |has_started| Some(CurrentRun { since: 0, has_started });
     let pod = world.pod_mut("kv-a-1-0");
-    (pod.inputs, pod.ready, pod.created, pod.running) = ("two".to_owned(), false, 0, running(false));
+    pod.inputs = "two".to_owned();
+    pod.ready = false;
+    pod.created = 0;
+    pod.running = running(false);
     assert!(world.plan().is_empty(), "{}", world.plan());
     world.pod_mut("kv-a-1-0").running = running(true);
     assert!(world.plan().to_string().contains("roll back"), "{}", world.plan());
@@ -222,7 +226,9 @@ fn the_next_crashing_pod_is_replaced_once_the_last_one_has_outlived_its_crash() 
     let run = |seconds| Some(CurrentRun { since: now - seconds, has_started: true });
     // The first pod has the changed template. It runs, but is not ready.
     let pod = world.pod_mut("kv-a-0-0");
-    (pod.inputs, pod.crashed_after, pod.running) = ("two".to_owned(), None, run(60));
+    pod.inputs = "two".to_owned();
+    pod.crashed_after = None;
+    pod.running = run(60);
     assert!(world.plan().is_empty(), "{}", world.plan());
     world.pod_mut("kv-a-0-0").running = run(61);
     let next = world.plan().to_string();
@@ -264,7 +270,8 @@ fn new_pods_use_the_template_that_all_pods_have() {
     world.intent.pools[0].inputs = "two".to_owned();
     world.run(80);
     let template = world.template_mut("a");
-    (template.inputs, template.update.failed) = ("one".to_owned(), Some(failure_of_two()));
+    template.inputs = "one".to_owned();
+    template.update.failed = Some(failure_of_two());
     world.run(50);
     let template = &world.observed.templates["a"];
     assert_eq!(
@@ -281,7 +288,9 @@ fn a_pod_that_runs_without_becoming_ready_gets_the_last_good_template() {
     let template = world.template_mut("a");
     template.update.failed = Some(failure_of_two());
     let pod = world.pod_mut("kv-a-2-0");
-    (pod.inputs, pod.ready, pod.created) = ("two".to_owned(), false, 0);
+    pod.inputs = "two".to_owned();
+    pod.ready = false;
+    pod.created = 0;
     let plan = world.plan().to_string();
     assert!(plan.contains("restart kv-a-2-0: once it has no leaders and a restart is safe"), "{plan}");
     let end = world.run(50);
@@ -360,7 +369,8 @@ fn the_timeout_restarts_when_a_changed_pod_stops_being_ready() {
     let now = world.observed.now + 5_000;
     world.observed.now = now;
     let pod = world.observed.pods.iter_mut().find(|pod| pod.inputs == "two").unwrap();
-    (pod.ready, pod.unready_since) = (false, now - 10);
+    pod.ready = false;
+    pod.unready_since = now - 10;
     assert!(!world.plan().to_string().contains("roll back"), "{}", world.plan());
     let pod = world.observed.pods.iter_mut().find(|pod| pod.inputs == "two").unwrap();
     pod.unready_since = now - 700;
@@ -375,7 +385,8 @@ fn an_update_continues_if_leaders_do_not_return() {
     world.template_mut("a").inputs = "two".to_owned();
     let now = world.observed.now;
     let pod = world.pod_mut("kv-a-1-0");
-    (pod.inputs, pod.created) = ("two".to_owned(), now - 100);
+    pod.inputs = "two".to_owned();
+    pod.created = now - 100;
     world.node_mut("kv-a-1-0").leaders = 0;
     world.propose(transfer(id(2)), "partition 1 of orders: leader from kv-a-0-0 to kv-a-1-0");
     assert!(world.plan().to_string().contains("start 1 move:"), "{}", world.plan());

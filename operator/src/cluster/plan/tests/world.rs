@@ -282,7 +282,8 @@ impl World {
         let machine = pod.machine.clone().expect("a machine");
         self.observed.machines.get_mut(&machine).expect("the machine").ready = false;
         let node = self.node_mut(name);
-        (node.alive, node.unreachable_seconds) = (false, silent_for);
+        node.alive = false;
+        node.unreachable_seconds = silent_for;
     }
 
     /// A machine stops responding, with all pods on it.

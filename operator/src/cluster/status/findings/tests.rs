@@ -143,7 +143,8 @@ fn the_balance_names_idle_nodes_and_splits() {
         (ConditionStatus::True, Reason::IdleNodes)
     );
     let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
-    (view.idle_nodes, view.balanced) = (String::new(), false);
+    view.idle_nodes = String::new();
+    view.balanced = false;
     assert_eq!(
         condition(&case.report(), ConditionType::Balanced),
         (ConditionStatus::False, Reason::Rebalancing)
@@ -284,7 +285,8 @@ fn a_new_pod_may_wait_for_its_volume() {
     let mut case = Case::rolling();
     let pod = &mut case.found.observed.pods[1];
     pod.problem = "it cannot be scheduled: the volume is not bound".to_owned();
-    (pod.machine, pod.created) = (None, NOW - 5);
+    pod.machine = None;
+    pod.created = NOW - 5;
     assert_eq!(condition(&case.report(), ConditionType::Degraded).0, ConditionStatus::False);
     case.found.observed.now = NOW + 30;
     assert_eq!(condition(&case.report(), ConditionType::Degraded).1, Reason::PodFailing);

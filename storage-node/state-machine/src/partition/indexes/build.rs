@@ -100,7 +100,9 @@ impl Index {
             if record.begun && number == record.bucket && !record.after.is_empty() {
                 range.start = [&keys::item(table, bucket, &record.after)[..], &[0]].concat().into();
             } else {
-                (record.begun, record.bucket, record.after) = (true, number, Bytes::new());
+                record.begun = true;
+                record.bucket = number;
+                record.after = Bytes::new();
             }
             let mut walk = view.state.iterate(&range, false)?;
             while let Some((key, value)) = walk.current() {

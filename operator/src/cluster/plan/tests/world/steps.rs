@@ -24,12 +24,13 @@ impl World {
             Step::MarkRemoved { claim, node } => self.claim_mut(claim).removed_node = Some(*node),
             Step::GrowClaim { claim, to, declared, .. } => {
                 let claim = self.claim_mut(claim);
-                (claim.requested, claim.declared) = (*to, declared.clone());
+                claim.requested = *to;
+                claim.declared = declared.clone();
             }
             Step::ModifyClaim { claim, declared } => {
                 let claim = self.claim_mut(claim);
-                (claim.attributes_class, claim.declared) =
-                    (declared.attributes_class.clone(), declared.clone());
+                claim.attributes_class = declared.attributes_class.clone();
+                claim.declared = declared.clone();
             }
             Step::DeleteClaim { claim, .. } | Step::DeletePendingClaim { claim, .. } => {
                 self.claim_mut(claim).deleting = true;
@@ -58,7 +59,8 @@ impl World {
                 let restarted_at = self.intent.restarted_at.clone();
                 let template = self.template_mut(pool);
                 template.inputs.clone_from(to);
-                (template.pull, template.restarted_at) = (pull, restarted_at);
+                template.pull = pull;
+                template.restarted_at = restarted_at;
             }
             Step::RollBackTemplate { pool, back_to, .. } => {
                 self.template_mut(pool).inputs.clone_from(back_to);
