@@ -151,11 +151,11 @@ impl FileFormat {
     }
 
     /// Converts a position to the form shown to users.
-    pub fn location(self, place: Position) -> Location {
+    pub fn location(self, position: Position) -> Location {
         match self {
-            Self::Jsonl | Self::Csv => Location::Line(place.number),
-            Self::Binary => Location::Block(place.offset),
-            Self::Rdb => Location::Byte(place.offset),
+            Self::Jsonl | Self::Csv => Location::Line(position.number),
+            Self::Binary => Location::Block(position.offset),
+            Self::Rdb => Location::Byte(position.offset),
         }
     }
 

@@ -115,10 +115,10 @@ pub async fn run() -> Exit {
 
 impl Plugin {
     async fn run(self) -> anyhow::Result<Exit> {
-        let place = self.selector;
+        let selector = self.selector;
         let words = match self.command {
-            PluginCommand::Console => return console(&place).await,
-            PluginCommand::Report(report) => return report.run(&place).await,
+            PluginCommand::Console => return console(&selector).await,
+            PluginCommand::Report(report) => return report.run(&selector).await,
             PluginCommand::Tunnel => return tunnel::serve().await,
             PluginCommand::Status => to_arguments(&["cluster", "status"]),
             PluginCommand::Nodes => to_arguments(&["cluster", "nodes"]),
@@ -132,8 +132,8 @@ impl Plugin {
         let program = OsString::from("kubectl trilith");
         let parsed = Arguments::read(Arguments::command(), std::iter::once(program).chain(words));
         let (mut arguments, _) = parsed.unwrap_or_else(|error| error.exit());
-        let cluster = place.cluster().await?;
-        let tunnel = Tunnel::to(&place, &cluster).await?;
+        let cluster = selector.cluster().await?;
+        let tunnel = Tunnel::to(&selector, &cluster).await?;
         arguments.global.endpoint = vec![tunnel.endpoint()];
         arguments.global.endpoints_only = true;
         commands::run(arguments).await
@@ -145,22 +145,22 @@ fn to_arguments(words: &[&str]) -> Vec<OsString> {
 }
 
 /// `kubectl port-forward` ends together with its pod, and is then started again.
-async fn console(place: &ClusterSelector) -> anyhow::Result<Exit> {
+async fn console(selector: &ClusterSelector) -> anyhow::Result<Exit> {
     let mut interrupt = Interrupt::listen()?;
-    let cluster = place.cluster().await?;
-    let mut forwarding = start_port_forward(place.kubectl(), &place.target(&cluster).await?, 0).await?;
+    let cluster = selector.cluster().await?;
+    let mut forwarding = start_port_forward(selector.kubectl(), &selector.target(&cluster).await?, 0).await?;
     let port = forwarding.port;
     note(format_args!("console of {cluster}: http://127.0.0.1:{port}/console (Ctrl-C stops)"));
-    let place = place.clone();
+    let selector = selector.clone();
     tokio::spawn(async move {
         loop {
             while let Ok(Some(_)) = forwarding.output.next_line().await {}
             let _ = forwarding.child.wait().await;
             forwarding = loop {
                 tokio::time::sleep(RESTART_DELAY).await;
-                let Ok(target) = place.target(&cluster).await else { continue };
+                let Ok(target) = selector.target(&cluster).await else { continue };
                 // The browser reports the lost connection, so errors of kubectl are hidden.
-                let mut kubectl = place.kubectl();
+                let mut kubectl = selector.kubectl();
                 kubectl.stderr(Stdio::null());
                 if let Ok(restarted) = start_port_forward(kubectl, &target, port).await {
                     break restarted;
@@ -286,12 +286,12 @@ mod tests {
     fn other_commands_are_passed_to_the_command_line() {
         let parse =
             |line: &str| Plugin::try_parse_from(std::iter::once(PLUGIN_NAME).chain(line.split(' '))).unwrap();
-        let Plugin { selector: place, command: PluginCommand::Other(words) } =
+        let Plugin { selector, command: PluginCommand::Other(words) } =
             parse("-n shop scan --prefix a -o json")
         else {
             panic!()
         };
-        assert_eq!(place.namespace.as_deref(), Some("shop"));
+        assert_eq!(selector.namespace.as_deref(), Some("shop"));
         assert_eq!(words, ["scan", "--prefix", "a", "-o", "json"]);
         let PluginCommand::Drain(DrainArguments { words }) = parse("drain node-1 --wait").command else {
             panic!()

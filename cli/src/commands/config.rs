@@ -266,7 +266,7 @@ fn settings_text(listed: &ListSettingsResponse, long: bool) -> String {
     for setting in &listed.settings {
         let by = setting.set.as_ref().map_or(String::new(), |set| match set.declared_in.as_str() {
             "" => set.by.clone(),
-            place => place.to_owned(),
+            declared_in => declared_in.to_owned(),
         });
         let applies = match (setting.pending_restart_on.as_slice(), setting.overridden_on.as_slice()) {
             ([], []) if setting.applies_immediately => "immediately".to_owned(),

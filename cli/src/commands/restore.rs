@@ -81,8 +81,8 @@ impl Restore {
             };
             table = restored;
         }
-        let verb = if self.no_wait { "started to restore" } else { "restored" };
-        out.show(|| format!("{verb} {name}: {}", table_summary(&table)), || table_json(&name, &table))?;
+        let action = if self.no_wait { "started to restore" } else { "restored" };
+        out.show(|| format!("{action} {name}: {}", table_summary(&table)), || table_json(&name, &table))?;
         Ok(Exit::Done)
     }
 }

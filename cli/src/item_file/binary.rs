@@ -133,11 +133,11 @@ impl<R: BufRead> BlockReader<R> {
 
 impl<R: BufRead + Seek> BlockReader<R> {
     /// Moves the reader to a block.
-    pub fn seek_to(&mut self, place: Position) -> io::Result<()> {
-        if place.offset > 0 {
-            self.input.seek(SeekFrom::Start(place.offset))?;
-            self.block = place;
-            self.next = place;
+    pub fn seek_to(&mut self, position: Position) -> io::Result<()> {
+        if position.offset > 0 {
+            self.input.seek(SeekFrom::Start(position.offset))?;
+            self.block = position;
+            self.next = position;
             self.is_count_known = false;
         }
         Ok(())
@@ -411,8 +411,9 @@ mod tests {
         [part(0, true), part(1, false), part(0, false)].iter().for_each(|item| writer.write(item, &mut out));
         writer.finish(&mut out);
         let mut reader = BlockReader::begin(&out[..]).unwrap();
-        let places = std::iter::from_fn(|| reader.next_item().unwrap()).map(|(place, _)| place.number);
-        assert_eq!(places.collect::<Vec<_>>(), [0, 0, 1]);
+        let positions =
+            std::iter::from_fn(|| reader.next_item().unwrap()).map(|(position, _)| position.number);
+        assert_eq!(positions.collect::<Vec<_>>(), [0, 0, 1]);
     }
 
     #[test]
@@ -420,10 +421,10 @@ mod tests {
         let file = file();
         let mut reader = BlockReader::begin(io::Cursor::new(file.clone())).unwrap();
         while reader.next_item().unwrap().unwrap().1.key != "large" {}
-        let place = reader.position();
-        assert_eq!(place.number, 4);
+        let position = reader.position();
+        assert_eq!(position.number, 4);
         let mut again = BlockReader::begin(io::Cursor::new(file)).unwrap();
-        again.seek_to(place).unwrap();
+        again.seek_to(position).unwrap();
         let rest: Vec<_> = std::iter::from_fn(|| again.next_item().unwrap()).map(|(_, item)| item).collect();
         assert_eq!(rest, items()[4..]);
     }

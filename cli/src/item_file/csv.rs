@@ -85,12 +85,12 @@ impl<R: BufRead> CsvReader<R> {
         self.record.clear();
         let mut begun = None;
         loop {
-            let place = self.lines.position();
-            let line = place.number;
+            let position = self.lines.position();
+            let line = position.number;
             if line >= before && !self.record.is_open() {
                 return Ok(None);
             }
-            let begin = *begun.get_or_insert(place);
+            let begin = *begun.get_or_insert(position);
             let first = begin.number;
             let at = Location::Line(first);
             // An unclosed quote swallows the lines after it, which may be complete items.
@@ -98,7 +98,7 @@ impl<R: BufRead> CsvReader<R> {
                 true => ReadError::File { at, why: format!("{why}; the record extends to line {last}") },
                 false => ReadError::Item { at, why: why.to_owned() },
             };
-            let at_beginning = place.offset == 0;
+            let at_beginning = position.offset == 0;
             match self.lines.next_line()? {
                 Line::End if self.record.is_open() => {
                     return Err(invalid(line - 1, "a quoted field is not closed"));
@@ -136,9 +136,9 @@ impl<R: BufRead> CsvReader<R> {
 
 impl<R: BufRead + Seek> CsvReader<R> {
     /// Moves the reader to a position after the header.
-    pub fn seek_to(&mut self, place: Position) -> io::Result<()> {
-        if place.offset > 0 {
-            self.lines.set_position(place).seek(SeekFrom::Start(place.offset))?;
+    pub fn seek_to(&mut self, position: Position) -> io::Result<()> {
+        if position.offset > 0 {
+            self.lines.set_position(position).seek(SeekFrom::Start(position.offset))?;
         }
         Ok(())
     }
@@ -146,10 +146,10 @@ impl<R: BufRead + Seek> CsvReader<R> {
 
 impl<R: BufRead + Send> ItemReader for CsvReader<R> {
     fn next_item(&mut self) -> Result<Option<(Position, FileItem)>, ReadError> {
-        let Some(place) = self.read_record(u64::MAX)? else { return Ok(None) };
-        let at = Location::Line(place.number);
+        let Some(position) = self.read_record(u64::MAX)? else { return Ok(None) };
+        let at = Location::Line(position.number);
         let item = self.columns.item(&self.record).map_err(|why| ReadError::Item { at, why })?;
-        Ok(Some((place, item)))
+        Ok(Some((position, item)))
     }
 
     fn position(&self) -> Position {
@@ -409,10 +409,10 @@ mod tests {
         let text = "key,value\na,\"1\n2\"\nb,2\n";
         let mut reader = CsvReader::begin(io::Cursor::new(text), None).unwrap();
         reader.next_item().unwrap();
-        let place = reader.position();
-        assert_eq!(place, Position { offset: 18, number: 4 });
+        let position = reader.position();
+        assert_eq!(position, Position { offset: 18, number: 4 });
         let mut again = CsvReader::begin(io::Cursor::new(text), None).unwrap();
-        again.seek_to(place).unwrap();
+        again.seek_to(position).unwrap();
         assert_eq!(again.next_item().unwrap().unwrap().1.key, "b");
     }
 
@@ -422,7 +422,7 @@ mod tests {
         let after = |line| {
             let mut reader = CsvReader::begin(io::Cursor::new(text), None).unwrap();
             reader.skip_to_line(line).unwrap();
-            reader.next_item().unwrap().map(|(place, item)| (place.number, item.key))
+            reader.next_item().unwrap().map(|(position, item)| (position.number, item.key))
         };
         assert_eq!([1, 2, 3].map(after), [1, 2, 3].map(|_| Some((3, "a".into()))));
         assert_eq!(after(4), Some((4, "b".into())));

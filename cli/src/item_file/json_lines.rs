@@ -85,16 +85,16 @@ pub struct JsonLineWriter;
 
 impl<R: BufRead> JsonLineReader<R> {
     /// Creates a reader for an input that is at this position.
-    pub fn at(input: R, place: Position) -> Self {
-        Self { lines: Lines::at(input, place) }
+    pub fn at(input: R, position: Position) -> Self {
+        Self { lines: Lines::at(input, position) }
     }
 }
 
 impl<R: BufRead + Send> ItemReader for JsonLineReader<R> {
     fn next_item(&mut self) -> Result<Option<(Position, FileItem)>, ReadError> {
         loop {
-            let place = self.lines.position();
-            let at = Location::Line(place.number);
+            let position = self.lines.position();
+            let at = Location::Line(position.number);
             match self.lines.next_line()? {
                 Line::End => return Ok(None),
                 Line::TooLong => {
@@ -104,7 +104,7 @@ impl<R: BufRead + Send> ItemReader for JsonLineReader<R> {
                 Line::Text(text) if text.trim_ascii().is_empty() => {}
                 Line::Text(text) => {
                     let item = parse(text.trim_ascii()).map_err(|why| ReadError::Item { at, why })?;
-                    return Ok(Some((place, item)));
+                    return Ok(Some((position, item)));
                 }
             }
         }

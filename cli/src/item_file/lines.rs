@@ -10,7 +10,7 @@ use super::position::Position;
 pub struct Lines<R> {
     input: R,
     text: Vec<u8>,
-    place: Position,
+    position: Position,
 }
 
 /// The next line.
@@ -26,18 +26,18 @@ pub enum Line<'a> {
 
 impl<R: BufRead> Lines<R> {
     /// Reads the lines of an input that is at this position.
-    pub fn at(input: R, place: Position) -> Self {
-        Self { input, text: Vec::new(), place }
+    pub fn at(input: R, position: Position) -> Self {
+        Self { input, text: Vec::new(), position }
     }
 
     /// The position of the next line.
     pub fn position(&self) -> Position {
-        self.place
+        self.position
     }
 
     /// Sets the position, and returns the input so that the caller can seek to it.
-    pub fn set_position(&mut self, place: Position) -> &mut R {
-        self.place = place;
+    pub fn set_position(&mut self, position: Position) -> &mut R {
+        self.position = position;
         &mut self.input
     }
 
@@ -54,8 +54,8 @@ impl<R: BufRead> Lines<R> {
         if length == 0 {
             return Ok(Line::End);
         }
-        self.place.offset += length;
-        self.place.number += 1;
+        self.position.offset += length;
+        self.position.number += 1;
         if too_long {
             // Free the memory of the long line.
             self.text = Vec::new();

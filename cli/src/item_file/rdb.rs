@@ -173,7 +173,7 @@ impl<R: BufRead> RdbReader<R> {
     }
 
     /// Reads or skips the value of the key at a position. Of a collection, it reads only the beginning.
-    fn read_value(&mut self, entry: Entry, place: Position) -> io::Result<Outcome> {
+    fn read_value(&mut self, entry: Entry, position: Position) -> io::Result<Outcome> {
         let Entry { key, expiry, code, name, layout } = entry;
         let now = (self.now)().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         let skipped = match collection_encoding(code, self.is_valkey) {
@@ -182,7 +182,7 @@ impl<R: BufRead> RdbReader<R> {
             }
             _ if expiry.is_some_and(|expiry| expiry <= now) => Outcome::LeftOut(key, Omission::Expired),
             None if code != STRING => Outcome::LeftOut(key, Omission::Type(name.to_owned())),
-            _ if place.offset < self.from => Outcome::Nothing,
+            _ if position.offset < self.from => Outcome::Nothing,
             None => {
                 return Ok(match self.input.text()? {
                     Some(value) => {
@@ -196,7 +196,7 @@ impl<R: BufRead> RdbReader<R> {
                     return Ok(Outcome::LeftOut(key, Omission::Type(name.to_owned())));
                 };
                 let collection = CollectionReader::new(key, encoding.0, expiry, elements);
-                self.collection = Some((place, collection));
+                self.collection = Some((position, collection));
                 return Ok(Outcome::Nothing);
             }
         };
@@ -205,7 +205,7 @@ impl<R: BufRead> RdbReader<R> {
     }
 
     /// Reads the next part or key, which begins at this position. Returns `None` at the end of the file.
-    fn read_next(&mut self, place: Position) -> io::Result<Option<Outcome>> {
+    fn read_next(&mut self, position: Position) -> io::Result<Option<Outcome>> {
         if let Some((_, collection)) = &mut self.collection {
             let item = collection.next_part(&mut self.input)?;
             if !item.has_more() {
@@ -224,21 +224,21 @@ impl<R: BufRead> RdbReader<R> {
             Some(Record::Key(entry)) => entry,
         };
         self.keys += 1;
-        self.read_value(entry, place).map(Some)
+        self.read_value(entry, position).map(Some)
     }
 }
 
 impl<R: BufRead + Send> ItemReader for RdbReader<R> {
     fn next_item(&mut self) -> Result<Option<(Position, FileItem)>, ReadError> {
         loop {
-            let place = self.position();
-            let at = Location::Byte(place.offset);
-            return match self.read_next(place).map_err(|error| read_error(error, at))? {
+            let position = self.position();
+            let at = Location::Byte(position.offset);
+            return match self.read_next(position).map_err(|error| read_error(error, at))? {
                 None => Ok(None),
                 Some(Outcome::Nothing) => continue,
                 Some(Outcome::Item(item)) => item
                     .validated()
-                    .map(|item| Some((place, item)))
+                    .map(|item| Some((position, item)))
                     .map_err(|why| ReadError::Item { at, why }),
                 Some(Outcome::TooLarge(key)) => Err(ReadError::too_large(at, &key)),
                 Some(Outcome::LeftOut(key, why)) => Err(ReadError::LeftOut { key, why }),
@@ -248,7 +248,7 @@ impl<R: BufRead + Send> ItemReader for RdbReader<R> {
 
     fn position(&self) -> Position {
         match &self.collection {
-            Some((place, _)) => *place,
+            Some((position, _)) => *position,
             None => Position { offset: self.input.offset(), number: self.keys },
         }
     }

@@ -103,12 +103,12 @@ proptest! {
             let mut file = tempfile::tempfile().unwrap();
             file.write_all(&written(format, &items, pauses)).unwrap();
             let read = |from| all_of(format.read_file(file.try_clone().unwrap(), from, &Selection::default()).unwrap());
-            for (place, _) in read(None) {
-                let rest = read(Some(place));
+            for (position, _) in read(None) {
+                let rest = read(Some(position));
                 let first = items.len() - rest.len();
                 let rest: Vec<_> = rest.into_iter().map(|(_, item)| item).collect();
-                prop_assert_eq!(&rest[..], &items[first..], "{:?} {:?}", format, place);
-                prop_assert!(format != FileFormat::Binary || place.number == first as u64);
+                prop_assert_eq!(&rest[..], &items[first..], "{:?} {:?}", format, position);
+                prop_assert!(format != FileFormat::Binary || position.number == first as u64);
             }
         }
     }

@@ -35,15 +35,15 @@ pub struct Report {
 
 impl Report {
     /// Collects the diagnostics. A file that cannot be collected contains the error instead.
-    pub async fn run(self, place: &ClusterSelector) -> anyhow::Result<Exit> {
-        let cluster = place.cluster().await?;
+    pub async fn run(self, selector: &ClusterSelector) -> anyhow::Result<Exit> {
+        let cluster = selector.cluster().await?;
         let out = self.out.unwrap_or_else(|| PathBuf::from(format!("trilith-report-{cluster}")));
         fs::create_dir(&out).with_context(|| format!("cannot create the folder {}", out.display()))?;
         let write = |name: &str, content: anyhow::Result<String>| {
             let text = content.unwrap_or_else(|error| format!("could not be collected: {error:#}\n"));
             fs::write(out.join(name), text).with_context(|| format!("cannot write {name}"))
         };
-        let selector = format!("app.kubernetes.io/name=trilith,app.kubernetes.io/instance={cluster}");
+        let labels = format!("app.kubernetes.io/name=trilith,app.kubernetes.io/instance={cluster}");
         for (name, words) in [
             ("declared.json", vec!["get", "kvclusters,kvtables,kvusers,kvbackups", "--output", "json"]),
             (
@@ -52,22 +52,22 @@ impl Report {
                     "get",
                     "statefulsets,pods,persistentvolumeclaims,services,configmaps",
                     "--selector",
-                    &selector,
+                    &labels,
                     "--output",
                     "json",
                 ],
             ),
         ] {
-            write(name, place.kubectl_output(&words).await.and_then(|text| redact_secrets(&text)))?;
+            write(name, selector.kubectl_output(&words).await.and_then(|text| redact_secrets(&text)))?;
         }
-        write("events.txt", place.kubectl_output(&["get", "events", "--sort-by=.lastTimestamp"]).await)?;
-        write("version.txt", place.kubectl_output(&["version"]).await)?;
-        let pods = place
+        write("events.txt", selector.kubectl_output(&["get", "events", "--sort-by=.lastTimestamp"]).await)?;
+        write("version.txt", selector.kubectl_output(&["version"]).await)?;
+        let pods = selector
             .kubectl_output(&[
                 "get",
                 "pods",
                 "--selector",
-                &selector,
+                &labels,
                 "--output",
                 "jsonpath={.items[*].metadata.name}",
             ])
@@ -75,22 +75,22 @@ impl Report {
         for pod in pods.unwrap_or_default().split_whitespace() {
             write(
                 &format!("{pod}.log"),
-                place.kubectl_output(&["logs", pod, LOG_TAIL_FLAG]).await.map(|log| redact_keys(&log)),
+                selector.kubectl_output(&["logs", pod, LOG_TAIL_FLAG]).await.map(|log| redact_keys(&log)),
             )?;
             // Most pods have never been restarted.
-            if let Ok(previous) = place.kubectl_output(&["logs", pod, "--previous", LOG_TAIL_FLAG]).await {
+            if let Ok(previous) = selector.kubectl_output(&["logs", pod, "--previous", LOG_TAIL_FLAG]).await {
                 write(&format!("{pod}-before.log"), Ok(redact_keys(&previous)))?;
             }
         }
-        write("cluster.txt", data_plane_status(place, &cluster).await)?;
+        write("cluster.txt", data_plane_status(selector, &cluster).await)?;
         note(format_args!("the report is in {}: review it before you send it", out.display()));
         Ok(Exit::Done)
     }
 }
 
 /// Status, partitions, moves and settings from the metadata leader.
-async fn data_plane_status(place: &ClusterSelector, cluster: &str) -> anyhow::Result<String> {
-    let tunnel = Tunnel::to(place, cluster).await?;
+async fn data_plane_status(selector: &ClusterSelector, cluster: &str) -> anyhow::Result<String> {
+    let tunnel = Tunnel::to(selector, cluster).await?;
     let admin =
         trilith_client::Client::connect_lazy(vec![tunnel.endpoint()], trilith_client::Options::default())?
             .admin();

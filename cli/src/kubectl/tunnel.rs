@@ -45,22 +45,22 @@ struct Remote {
 
 impl Tunnel {
     /// Connects to a cluster.
-    pub async fn to(place: &ClusterSelector, cluster: &str) -> anyhow::Result<Self> {
+    pub async fn to(selector: &ClusterSelector, cluster: &str) -> anyhow::Result<Self> {
         let cluster = cluster.to_owned();
-        let mut first = Some(Remote::connect(place, &cluster).await?);
+        let mut first = Some(Remote::connect(selector, &cluster).await?);
         // Only this user can open the folder, and thus the socket.
         let folder = std::env::temp_dir().join(format!("trilith-{:08x}", rand::random::<u32>()));
         let created = DirBuilder::new().mode(0o700).create(&folder);
         created.with_context(|| format!("cannot create the folder {}", folder.display()))?;
         let listener = UnixListener::bind(folder.join(ADMIN_SOCKET))?;
-        let place = place.clone();
+        let selector = selector.clone();
         let task = tokio::spawn(async move {
             while let Ok((mut local, _)) = listener.accept().await {
                 // Some connections only check that something listens.
                 let Ok(byte) = local.read_u8().await else { continue };
                 let remote = match first.take() {
                     Some(remote) => Ok(remote),
-                    None => Remote::connect(&place, &cluster).await,
+                    None => Remote::connect(&selector, &cluster).await,
                 };
                 // Without it, the client reports that its connection was closed.
                 let Ok(remote) = remote else { continue };
@@ -84,9 +84,9 @@ impl Drop for Tunnel {
 }
 
 impl Remote {
-    async fn connect(place: &ClusterSelector, cluster: &str) -> anyhow::Result<Self> {
-        let target = place.target(cluster).await?;
-        let mut kubectl = place
+    async fn connect(selector: &ClusterSelector, cluster: &str) -> anyhow::Result<Self> {
+        let target = selector.target(cluster).await?;
+        let mut kubectl = selector
             .kubectl()
             .args(["exec", "--stdin", "--container", CONTAINER, &target, "--", PROGRAM, COMMAND])
             .stdin(Stdio::piped())

@@ -120,13 +120,13 @@ async fn run_request_and_missing_reads(
             })
             .map(|(index, (operation, _))| (index, operation.clone()))
             .collect();
-        let (places, operations_left): (Vec<usize>, Vec<Operation>) = missing.into_iter().unzip();
+        let (positions, operations_left): (Vec<usize>, Vec<Operation>) = missing.into_iter().unzip();
         if operations_left.is_empty() {
             return results;
         }
         let new_results = run_request(client, table, &operations_left, deadline).await;
         let some_arrived = new_results.iter().any(|new_result| !did_not_fit(new_result));
-        for (index, new_result) in places.into_iter().zip(new_results) {
+        for (index, new_result) in positions.into_iter().zip(new_results) {
             if let Some(result) = results.get_mut(index) {
                 *result = new_result;
             }
@@ -248,9 +248,9 @@ mod tests {
         assert_eq!(groups.len(), 2);
         let parts: Vec<_> = groups.into_iter().flatten().collect();
         assert!(parts.iter().all(|part| part.operations.len() <= MAX_OPERATIONS && part.bytes <= MAX_BYTES));
-        let mut places: Vec<_> = parts.iter().flat_map(|part| part.indexes.clone()).collect();
-        places.sort_unstable();
-        assert_eq!(places, (0..2503).collect::<Vec<_>>());
+        let mut positions: Vec<_> = parts.iter().flat_map(|part| part.indexes.clone()).collect();
+        positions.sort_unstable();
+        assert_eq!(positions, (0..2503).collect::<Vec<_>>());
     }
 
     #[test]

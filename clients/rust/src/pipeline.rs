@@ -80,8 +80,8 @@ impl Pipeline {
         // The semaphore is never closed, so this never fails.
         let permit = Arc::clone(&shared.permits).acquire_owned().await.ok();
         let effect = if operation.is_write() { Effect::Sequenced } else { Effect::ReadOnly };
-        let place = Target::Key { table: Arc::clone(&shared.table), key: operation.key().clone() };
-        let mut attempts = Attempts::new(&shared.client, place, effect, shared.deadline);
+        let target = Target::Key { table: Arc::clone(&shared.table), key: operation.key().clone() };
+        let mut attempts = Attempts::new(&shared.client, target, effect, shared.deadline);
         let mut attempt_sent = shared.send(&operation, attempts.next()?, permit);
         let outcome = async move {
             loop {

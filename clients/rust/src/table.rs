@@ -297,7 +297,7 @@ impl Table {
     }
 
     fn attempts(&self, key: &Bytes, effect: Effect) -> Attempts {
-        let place = Target::Key { table: Arc::clone(&self.name), key: key.clone() };
-        Attempts::new(&self.client, place, effect, self.deadline)
+        let target = Target::Key { table: Arc::clone(&self.name), key: key.clone() };
+        Attempts::new(&self.client, target, effect, self.deadline)
     }
 }

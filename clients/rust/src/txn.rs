@@ -138,11 +138,11 @@ pub(crate) async fn run(
 ) -> Result<TxnOutcome, Error> {
     txn.then.iter().chain(&txn.otherwise).try_for_each(Operation::check)?;
     let effect = if txn.writes() { Effect::Sequenced } else { Effect::ReadOnly };
-    let place = match txn.first_key() {
+    let target = match txn.first_key() {
         Some(key) => Target::Key { table: Arc::clone(table), key: key.clone() },
         None => Target::Any,
     };
-    let response = unary(Attempts::new(client, place, effect, deadline), |attempt| {
+    let response = unary(Attempts::new(client, target, effect, deadline), |attempt| {
         let message = txn.to_wire(table, attempt.sequence.clone());
         async move { kv_client(attempt.channel.clone()).txn(attempt.request(message)).await }
     })

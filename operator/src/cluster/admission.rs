@@ -20,7 +20,7 @@ use super::objects::pod::HOST;
 use super::objects::preflight::{Surroundings, preflight};
 use super::objects::{claim, names};
 use super::observe::{ClusterState, events};
-use super::observed::{MissingPod, NewPod, POD_CREATION_SECONDS, PreflightPlace, Seat, Set};
+use super::observed::{MissingPod, NewPod, POD_CREATION_SECONDS, PreflightScope, Seat, Set};
 use super::plan::{Plan, Step, Template, claim_size, declared_volume, new_pods, plan};
 use super::stateful_sets::{self, PoolSource};
 use super::update::TemplateNote;
@@ -46,9 +46,9 @@ pub async fn plan_with_dry_runs(
     let mut failed_requests = 0;
     loop {
         let mut plan = plan(intent, &found.observed);
-        if let Some((place, why)) = rejected_preflight(context, cluster, found, &plan).await {
+        if let Some((scope, why)) = rejected_preflight(context, cluster, found, &plan).await {
             tracing::info!(cluster = cluster.name, why, "a preflight pod is rejected");
-            found.observed.rejected_preflights.insert(place, why);
+            found.observed.rejected_preflights.insert(scope, why);
             continue;
         }
         let known = found.observed.rejections.len();
@@ -78,14 +78,14 @@ async fn rejected_preflight(
     cluster: &ValidCluster,
     found: &ClusterState,
     plan: &Plan,
-) -> Option<(PreflightPlace, String)> {
-    let (seat, place) = plan.steps.iter().find_map(|step| match step {
-        Step::CreatePreflight { seat, place, .. } => Some((seat, *place)),
+) -> Option<(PreflightScope, String)> {
+    let (seat, scope) = plan.steps.iter().find_map(|step| match step {
+        Step::CreatePreflight { seat, scope, .. } => Some((seat, *scope)),
         _ => None,
     })?;
-    let pod = preflight_pod(context, cluster, found, seat, place)?;
+    let pod = preflight_pod(context, cluster, found, seat, scope)?;
     let error = dry_run(context, cluster, &pod).await.err().filter(objects::is_rejection)?;
-    Some((place, objects::api_error_message(&error)))
+    Some((scope, objects::api_error_message(&error)))
 }
 
 /// The preflight pod for a node. None: its pod or its pool no longer exists.
@@ -94,7 +94,7 @@ pub fn preflight_pod(
     cluster: &ValidCluster,
     found: &ClusterState,
     seat: &Seat,
-    place: PreflightPlace,
+    scope: PreflightScope,
 ) -> Option<Pod> {
     let caches = &context.caches;
     let name = |of: fn(&str, &str, u32) -> String| of(&cluster.name, &seat.pool, seat.ordinal);
@@ -109,7 +109,7 @@ pub fn preflight_pod(
         volume_affinity: claim.and_then(|claim| machines::affinity(&caches.volumes, &claim)),
         has_zones: found.observed.has_zones(),
     };
-    Some(preflight(cluster, cluster.pool(&seat.pool)?, place, &node))
+    Some(preflight(cluster, cluster.pool(&seat.pool)?, scope, &node))
 }
 
 /// Finds out why `StatefulSets` have not created their overdue pods.

@@ -24,7 +24,7 @@ use super::admission::preflight_pod;
 use super::annotations::DRAINED_NODE;
 use super::objects::{claim, labels};
 use super::observe::ClusterState;
-use super::observed::{DeclaredVolume, Identity, PreflightPlace, Seat, Set};
+use super::observed::{DeclaredVolume, Identity, PreflightScope, Seat, Set};
 use super::plan::{Plan, Step};
 use super::update::TemplateNote;
 use super::validate::ValidCluster;
@@ -221,7 +221,7 @@ impl Executor<'_> {
             Step::KeepTemplate { seat, inputs, .. } => {
                 self.change_set(seat, |set| set.own.kept_inputs.clone_from(inputs)).await
             }
-            Step::CreatePreflight { seat, place, .. } => self.create_preflight(seat, *place).await,
+            Step::CreatePreflight { seat, scope, .. } => self.create_preflight(seat, *scope).await,
             Step::DeletePreflight { pod, uid } => self.delete::<Pod>(pod, uid, true).await,
             Step::SwitchTemplate { .. }
             | Step::RollBackTemplate { .. }
@@ -348,9 +348,9 @@ impl Executor<'_> {
         self.patch_claim(claim, &json!({ "metadata": metadata, "spec": spec })).await
     }
 
-    async fn create_preflight(&self, seat: &Seat, place: PreflightPlace) -> StepResult {
+    async fn create_preflight(&self, seat: &Seat, scope: PreflightScope) -> StepResult {
         let pod =
-            self.cluster.and_then(|cluster| preflight_pod(self.context, cluster, self.found, seat, place));
+            self.cluster.and_then(|cluster| preflight_pod(self.context, cluster, self.found, seat, scope));
         let pod = pod.ok_or_else(|| conflict("The pod of the node no longer exists."))?;
         let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
         match self.api::<Pod>().create(&params, &pod).await {

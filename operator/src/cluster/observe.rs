@@ -390,7 +390,7 @@ pub(super) fn pod_of(cluster: &str, pod: &core::Pod) -> Option<Pod> {
 }
 
 fn preflight_of(cluster: &str, pod: &core::Pod) -> Option<Preflight> {
-    let (seat, place) = names::seat_of_preflight(cluster, &pod.name_any())?;
+    let (seat, scope) = names::seat_of_preflight(cluster, &pod.name_any())?;
     let status = pod.status.clone().unwrap_or_default();
     let was_given_up = status.phase.as_deref() == Some("Failed");
     let is_gated =
@@ -405,7 +405,7 @@ fn preflight_of(cluster: &str, pod: &core::Pod) -> Option<Preflight> {
     }
     Some(Preflight {
         pod: observed,
-        place,
+        scope,
         has_passed: container::read(pod, None).has_completed,
         was_given_up,
     })

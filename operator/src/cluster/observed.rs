@@ -49,7 +49,7 @@ pub struct ObservedCluster {
     /// only about those that the plan depends on.
     pub rejections: BTreeMap<NewPod, String>,
     /// Why the API server would reject the preflight pods of the plan.
-    pub rejected_preflights: BTreeMap<PreflightPlace, String>,
+    pub rejected_preflights: BTreeMap<PreflightScope, String>,
 }
 
 /// A pod that shows whether the next pod of a node would be scheduled and started.
@@ -57,7 +57,7 @@ pub struct ObservedCluster {
 pub struct Preflight {
     /// Its seat is that of the node.
     pub pod: Pod,
-    pub place: PreflightPlace,
+    pub scope: PreflightScope,
     /// Whether its container has run and exited without an error.
     pub has_passed: bool,
     /// Whether the kubelet has rejected or evicted it, so that it never runs again.
@@ -66,7 +66,7 @@ pub struct Preflight {
 
 /// Where a preflight pod may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum PreflightPlace {
+pub enum PreflightScope {
     /// Beside the present pod. It requests only what the next pod needs in addition.
     #[default]
     SameMachine,
@@ -399,13 +399,13 @@ impl Pod {
         if !self.problem.is_empty() {
             return self.problem.clone();
         }
-        let place = self.machine.as_ref().map_or_else(
+        let location = self.machine.as_ref().map_or_else(
             || "it was not scheduled in time".to_owned(),
             |machine| format!("it did not become ready in time on machine {machine}"),
         );
         match &self.warning {
-            Some(warning) => format!("{place}: {warning}"),
-            None => format!("{place}, and Kubernetes reports no cause"),
+            Some(warning) => format!("{location}: {warning}"),
+            None => format!("{location}, and Kubernetes reports no cause"),
         }
     }
 

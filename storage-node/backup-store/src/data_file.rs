@@ -365,16 +365,18 @@ fn sha256(bytes: &[u8]) -> Bytes {
 
 /// Adds the table and the buckets to an error.
 fn located(error: BackupError, file: &BackupFile, bucket: Option<u32>) -> BackupError {
-    let place = match bucket {
+    let location = match bucket {
         Some(bucket) => format!("(table {}, bucket {bucket})", file.table),
         None => format!("(table {}, buckets {} to {})", file.table, file.first_bucket, file.last_bucket),
     };
     match error {
         BackupError::Store { action, path, why } => {
-            BackupError::Store { action, path: format!("{path} {place}"), why }
+            BackupError::Store { action, path: format!("{path} {location}"), why }
         }
-        BackupError::Damaged { path, why } => BackupError::Damaged { path: format!("{path} {place}"), why },
-        BackupError::NotFound(path) => BackupError::NotFound(format!("{path} {place}")),
+        BackupError::Damaged { path, why } => {
+            BackupError::Damaged { path: format!("{path} {location}"), why }
+        }
+        BackupError::NotFound(path) => BackupError::NotFound(format!("{path} {location}")),
         error => error,
     }
 }

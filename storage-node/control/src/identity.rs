@@ -428,24 +428,24 @@ impl DataFolder {
     /// Moves the data of a removed node to the `retired` folder. Only the last one is kept.
     pub fn retire(&self, identity: &Identity) -> Result<PathBuf, FolderError> {
         let all = self.path.join("retired");
-        let place = all.join(identity.node.to_string());
+        let path = all.join(identity.node.to_string());
         let retire = || -> io::Result<()> {
             if all.exists() {
                 fs::remove_dir_all(&all)?;
             }
-            fs::create_dir_all(&place)?;
+            fs::create_dir_all(&path)?;
             // The identity is moved last. After a crash before that, the next start finds the node
             // to be removed, and moves the rest.
             for name in NODE_FILES.iter().rev() {
                 let from = self.path.join(name);
                 if from.exists() {
-                    fs::rename(&from, place.join(name))?;
+                    fs::rename(&from, path.join(name))?;
                 }
             }
             File::open(&self.path)?.sync_all()
         };
-        retire().map_err(|source| FolderError::Io { path: place.clone(), source })?;
-        Ok(place)
+        retire().map_err(|source| FolderError::Io { path: path.clone(), source })?;
+        Ok(path)
     }
 
     /// Deletes the data of a removed node in a separate thread, because it may be large. Returns
@@ -467,7 +467,7 @@ impl DataFolder {
         let delete = move || match fs::remove_dir_all(&going) {
             Ok(()) => tracing::info!("the data of the removed node was deleted"),
             Err(error) => {
-                tracing::warn!(%error, place = %going.display(), "cannot delete the data of the removed node");
+                tracing::warn!(%error, path = %going.display(), "cannot delete the data of the removed node");
             }
         };
         let spawned = threads::spawn("retired", delete);
@@ -646,13 +646,13 @@ mod tests {
         folder.write_identity(&identity()).unwrap();
         fs::create_dir(folder.log()).unwrap();
         fs::write(folder.log().join("x"), "y").unwrap();
-        let place = folder.retire(&identity()).unwrap();
+        let path = folder.retire(&identity()).unwrap();
         assert_eq!(folder.identity().unwrap(), None);
-        assert_eq!(fs::read_to_string(place.join("raft/x")).unwrap(), "y");
+        assert_eq!(fs::read_to_string(path.join("raft/x")).unwrap(), "y");
         let other = Identity { node: NodeId(Uuid::from_u128(9)), ..identity() };
         folder.write_identity(&other).unwrap();
         folder.retire(&other).unwrap();
-        assert!(!place.exists(), "only the last one is kept");
+        assert!(!path.exists(), "only the last one is kept");
         folder.delete_retired().unwrap().join().unwrap();
         assert!(folder.delete_retired().is_none());
         assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 1, "only the lock file must be left");

@@ -126,8 +126,8 @@ impl Node {
                 .create_meta(FIRST_META_REPLICA)
                 .await
                 .map_err(|error| failure::internal(error.to_string()))?;
-            let place = raft_log::type_config::ReplicaLocation { node: member.node };
-            meta.initialize([(FIRST_META_REPLICA.0, place)].into())
+            let location = raft_log::type_config::ReplicaLocation { node: member.node };
+            meta.initialize([(FIRST_META_REPLICA.0, location)].into())
                 .await
                 .map_err(|error| failure::internal(error.to_string()))?;
             let command = InitCluster {

@@ -22,7 +22,7 @@ use repair::scrub::Scrubber;
 use runtime::seams::clock;
 use tokio::time::Instant;
 
-use self::compaction::{CompactionTurn, Compactions};
+use self::compaction::{CompactionLock, Compactions};
 
 mod cluster;
 pub(crate) mod compaction;
@@ -76,11 +76,11 @@ impl ClusterAdmin {
                 planner: Arc::clone(planner),
             },
             nodes: nodes::Nodes { meta: meta(), meta_client: meta_client(), replacements },
-            compactions: Compactions { meta: meta(), node_calls, turn: CompactionTurn::default() },
+            compactions: Compactions { meta: meta(), node_calls, lock: CompactionLock::default() },
             tables: tables::Tables {
                 meta: meta(),
                 backups: backups(),
-                schema_turn: tokio::sync::Mutex::default(),
+                schema_lock: tokio::sync::Mutex::default(),
             },
             moves: moves::Moves { meta: meta(), planner: Arc::clone(planner) },
             settings: settings::Settings { meta: meta(), clocks },

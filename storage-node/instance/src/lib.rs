@@ -358,8 +358,8 @@ Failure::new(Reason::NoCluster, message)
     /// Retires the data of a removed node, after [`Node::stop`].
     pub fn retire(&self) -> Result<(), FolderError> {
         if let Some(identity) = self.folder.identity()? {
-            let place = self.folder.retire(&identity)?;
-            tracing::warn!(place = %place.display(), "this node was removed from its cluster; its data was moved to a separate folder");
+            let path = self.folder.retire(&identity)?;
+            tracing::warn!(path = %path.display(), "this node was removed from its cluster; its data was moved to a separate folder");
         }
         Ok(())
     }

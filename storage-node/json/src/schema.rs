@@ -82,8 +82,8 @@ impl Schema {
             .offline()
             .build(&schema)
             .map_err(|error| {
-                let place = location(error.instance_path().as_str());
-                format!("the schema is invalid: {} ({place})", truncated(error.to_string()))
+                let location = location(error.instance_path().as_str());
+                format!("the schema is invalid: {} ({location})", truncated(error.to_string()))
             })?;
         let text = schema.to_string();
         let has_alternatives = text.contains("anyOf") || text.contains("oneOf");

@@ -130,12 +130,12 @@ pub(crate) enum Rejection {
     #[error("{0}: plan the recovery again")]
     RecoveryRejected(String),
     /// The setting is declared elsewhere, which would overwrite the change.
-    #[error("{name} is declared in {place}: change it there")]
+    #[error("{name} is declared in {declared_in}: change it there")]
     SettingDeclared {
         /// The setting.
         name: String,
         /// Where it is declared.
-        place: String,
+        declared_in: String,
     },
 }
 

@@ -121,7 +121,7 @@ fn change(
         && !known.declared_in.is_empty()
         && known.declared_in != request.declared_in
     {
-        return Err(Rejection::SettingDeclared { name, place: known.declared_in.clone() });
+        return Err(Rejection::SettingDeclared { name, declared_in: known.declared_in.clone() });
     }
     let same_place = known.as_ref().is_none_or(|known| known.declared_in == request.declared_in);
     let before = known.map(|known| known.value);

@@ -100,7 +100,7 @@ impl MetaState {
         let mut others = pending.replicas.iter().filter(|replica| !is_lost(replica));
         let survivor = others.find(|replica| partition.replica_on(replica.node).is_some());
         let recovery = survivor.filter(|_| lost * 2 >= pending.replicas.len()).map(|replica| replica.id);
-        let born = BootstrapData {
+        let child_bootstrap = BootstrapData {
             table,
             buckets: upper,
             replicas: pending.replicas.clone(),
@@ -112,7 +112,7 @@ impl MetaState {
             recovery,
             version_floor: 0,
         };
-        self.bootstraps.insert(child, born);
+        self.bootstraps.insert(child, child_bootstrap);
         // If two entries claim a bucket, the one with the greater epoch wins.
         let entry = Partition { id: child, table, buckets: upper, epoch, replicas: pending.replicas };
         self.map.partitions.insert(child, entry);

@@ -380,29 +380,29 @@ impl Exchange {
     }
 
     fn handle_append(&mut self, route: Route, append: AppendRequest) {
-        let AppendRequest { pipeline, sequence: place, .. } = append;
+        let AppendRequest { pipeline, sequence, .. } = append;
         if let Err(why) = self.queue_append(route, append) {
             self.end_pipeline(pipeline);
             let broken = wire::encode_append_result(pipeline, Err(why));
-            self.respond(route.response(place, Body::AppendResponse(broken)));
+            self.respond(route.response(sequence, Body::AppendResponse(broken)));
         }
     }
 
     /// Adds an append to its pipeline. The first append opens the pipeline.
     fn queue_append(&mut self, route: Route, append: AppendRequest) -> Result<(), String> {
-        let AppendRequest { pipeline, sequence: place, .. } = append;
+        let AppendRequest { pipeline, sequence, .. } = append;
         if self.shared.removed_nodes.contains(self.peer) {
             return Err(removed_node(self.peer));
         }
         let append = wire::decode_append(append).map_err(|error| error.to_string())?;
         check_sender(&append.vote, route)?;
-        if place == 0 {
+        if sequence == 0 {
             self.open_pipeline(route, pipeline)?;
         }
         let open = self.pipelines.get_mut(&pipeline).filter(|open| open.route == route);
         let open = open.ok_or("no such pipeline")?;
-        if open.next_sequence != place {
-            return Err(format!("append {place} arrived where {} was expected", open.next_sequence));
+        if open.next_sequence != sequence {
+            return Err(format!("append {sequence} arrived where {} was expected", open.next_sequence));
         }
         open.next_sequence += 1;
         open.appends.try_send(append).map_err(|error| match error {
@@ -425,11 +425,11 @@ impl Exchange {
         let lease_ms = self.shared.lease_ms;
         tokio::spawn(async move {
             ended
-                .run_until_cancelled(results.enumerate().for_each(|(place, result)| {
+                .run_until_cancelled(results.enumerate().for_each(|(sequence, result)| {
                     let answer = wire::encode_append_result(pipeline, result);
                     let answer = Body::AppendResponse(AppendResponse { lease_ms, ..answer });
                     // This fails only if the stream has ended, which also stops this task.
-                    let _ = send_queue.push_response(route.response(place as u64, answer), None);
+                    let _ = send_queue.push_response(route.response(sequence as u64, answer), None);
                     std::future::ready(())
                 }))
                 .await;

@@ -176,9 +176,9 @@ mod tests {
 
     fn voters(configs: &[&[u64]]) -> Membership {
         let sets: Vec<BTreeSet<u64>> = configs.iter().map(|set| set.iter().copied().collect()).collect();
-        let places: BTreeMap<u64, ReplicaLocation> =
+        let locations: BTreeMap<u64, ReplicaLocation> =
             sets.iter().flatten().map(|replica| (*replica, ReplicaLocation::default())).collect();
-        Membership::new(sets, places).unwrap()
+        Membership::new(sets, locations).unwrap()
     }
 
     #[tokio::test]

@@ -198,7 +198,9 @@ impl Liveness {
     /// Whether a quorum is left without the nodes that are unresponsive for longer than this.
     pub fn does_quorum_respond(&self, membership: &StoredMembership, silent_for: Duration) -> bool {
         is_quorum(membership.membership(), |voter| {
-            membership.get_node(&voter).is_some_and(|place| !self.is_unresponsive(place.node, silent_for))
+            membership
+                .get_node(&voter)
+                .is_some_and(|location| !self.is_unresponsive(location.node, silent_for))
         })
     }
 

@@ -57,7 +57,7 @@ const MIN_BYTES_PER_SECOND: usize = 1 << 20;
 pub(super) type RpcResult = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// A stream of results for a stream of appends.
-pub(super) struct Pipeline<S> {
+pub(super) struct AppendPipeline<S> {
     input: S,
     input_ended: bool,
     /// Parts of split appends that are not sent yet.
@@ -97,7 +97,7 @@ struct AppendInFlight {
     _window: Option<OwnedSemaphorePermit>,
 }
 
-impl<S> Pipeline<S>
+impl<S> AppendPipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
@@ -221,14 +221,14 @@ where
     ) -> Result<(), String> {
         append.leader_commit = self.lease.follower_commit(append.leader_commit);
         let bytes = append.entries.iter().map(entry_bytes).sum();
-        let place = self.next_sequence;
-        let body = Body::Append(wire::encode_append(&append, self.id, place));
+        let sequence = self.next_sequence;
+        let body = Body::Append(wire::encode_append(&append, self.id, sequence));
         // Before the append can be sent: the follower's lease starts when it processes the append.
         let at = clock::now();
         if bytes > 0 {
             self.batching.record_entries(at);
         }
-        self.stream.send(self.route.message(place, body)).map_err(|why| why.to_string())?;
+        self.stream.send(self.route.message(sequence, body)).map_err(|why| why.to_string())?;
         if self.in_flight.is_empty() {
             self.last_progress = at;
         }
@@ -300,7 +300,7 @@ where
     }
 }
 
-impl<S> Stream for Pipeline<S>
+impl<S> Stream for AppendPipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
@@ -344,7 +344,7 @@ where
     }
 }
 
-impl<S> Drop for Pipeline<S> {
+impl<S> Drop for AppendPipeline<S> {
     fn drop(&mut self) {
         self.stream.in_flight.fetch_sub(self.bytes_in_flight, Ordering::Relaxed);
         self.stream.close_pipeline(self.id);

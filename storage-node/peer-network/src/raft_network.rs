@@ -27,7 +27,7 @@ use super::connection::{ConnectionKind, PeerConnection, Route, backoff};
 use super::leader_lease::LeaderLease;
 use super::liveness::STARVED_TIMEOUT;
 use super::peers::{Peer, Peers};
-use super::pipeline::{Pipeline, RpcResult, unreachable};
+use super::pipeline::{AppendPipeline, RpcResult, unreachable};
 use super::snapshot_files::SnapshotFiles;
 use super::snapshot_sender::{SendError, SnapshotSender};
 use super::timer_signals::{HeartbeatResponse, TimerSignals};
@@ -71,11 +71,11 @@ impl NetworkFactory {
         Arc::clone(&self.signals)
     }
 
-    fn network(&self, append_connection: ConnectionKind, to: u64, place: ReplicaLocation) -> Network {
+    fn network(&self, append_connection: ConnectionKind, to: u64, location: ReplicaLocation) -> Network {
         let route = Route { group: self.group, from: self.from, to };
         let lease = Arc::clone(&self.lease);
         Network {
-            peer: self.peers.peer(place.node),
+            peer: self.peers.peer(location.node),
             route,
             append_connection,
             lease,
@@ -217,8 +217,14 @@ impl NetStreamAppend<TypeConfig> for Network {
                     let connection = Arc::clone(self.peer.connection(self.append_connection));
                     let lease = Arc::clone(&self.lease);
                     let log = self.log.clone();
-                    match Pipeline::open(&connection, self.route, input, timeout, lease.clone(), log.clone())
-                    {
+                    match AppendPipeline::open(
+                        &connection,
+                        self.route,
+                        input,
+                        timeout,
+                        lease.clone(),
+                        log.clone(),
+                    ) {
                         Ok(pipeline) => Box::pin(pipeline),
                         Err((input, _)) => Box::pin(open_with_first_append(
                             connection, self.route, input, timeout, lease, log,
@@ -250,7 +256,7 @@ where
         let mut input = input.fuse();
         let first = input.next().await;
         let input = futures::stream::iter(first).chain(input);
-        match Pipeline::open(&connection, route, input, timeout, lease, log) {
+        match AppendPipeline::open(&connection, route, input, timeout, lease, log) {
             Ok(pipeline) => pipeline.left_stream(),
             Err((_, error)) => futures::stream::iter([Err(unreachable(error))]).right_stream(),
         }

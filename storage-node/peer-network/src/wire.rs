@@ -59,7 +59,7 @@ pub fn decode_log_id(id: internal::LogId) -> LogId {
 pub fn encode_append(
     append: &AppendEntriesRequest<TypeConfig>,
     pipeline: u64,
-    place: u64,
+    sequence: u64,
 ) -> internal::AppendRequest {
     internal::AppendRequest {
         vote: Some(encode_vote(&append.vote)),
@@ -67,7 +67,7 @@ pub fn encode_append(
         leader_commit: append.leader_commit.as_ref().map(encode_log_id),
         entries: append.entries.iter().map(encode_entry).collect(),
         pipeline,
-        sequence: place,
+        sequence,
         hibernate: false,
     }
 }
@@ -280,8 +280,8 @@ mod tests {
 
     #[test]
     fn snapshot_metadata_round_trips() {
-        let place = ReplicaLocation { node: NodeId(uuid::Uuid::from_u128(7)) };
-        let membership = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, place)])).unwrap();
+        let location = ReplicaLocation { node: NodeId(uuid::Uuid::from_u128(7)) };
+        let membership = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, location)])).unwrap();
         let full = SnapshotMeta {
             last_log_id: Some(id(2, 40)),
             last_membership: StoredMembership::new(Some(id(1, 3)), membership),

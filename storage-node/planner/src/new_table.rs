@@ -54,9 +54,9 @@ pub fn place_table(
         });
         new.push(at);
         for _ in 0..replicas {
-            let place =
+            let target =
                 layout.get(at).and_then(|new| layout.lightest(&nodes.least_colocated(&new.after), new));
-            layout.change(at, None, place);
+            layout.change(at, None, target);
         }
     }
     balance_loads(&mut layout, Budget::Nothing);

@@ -21,9 +21,9 @@ pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
             continue;
         }
         if replicas.after.len() < replicas.wanted {
-            let place = layout.lightest(&layout.nodes.least_colocated(&replicas.after), replicas);
-            if place.is_some() {
-                layout.change(at, None, place);
+            let target = layout.lightest(&layout.nodes.least_colocated(&replicas.after), replicas);
+            if target.is_some() {
+                layout.change(at, None, target);
                 continue;
             }
         }
@@ -33,9 +33,9 @@ pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
         let Some(from) = leaving.min_by_key(|node| (!nodes.unreachable.contains(*node), *node)) else {
             continue;
         };
-        let place = layout.lightest(&nodes.least_colocated(&replicas.others(from)), replicas);
-        if place.is_some() {
-            layout.change(at, Some(from), place);
+        let target = layout.lightest(&nodes.least_colocated(&replicas.others(from)), replicas);
+        if target.is_some() {
+            layout.change(at, Some(from), target);
         }
     }
 }

@@ -132,9 +132,10 @@ mod tests {
 
     #[test]
     fn entries_round_trip() {
-        let place = |n: u128| ReplicaLocation { node: NodeId(uuid::Uuid::from_u128(n)) };
-        let places: BTreeMap<u64, ReplicaLocation> = [(1, place(11)), (2, place(12)), (3, place(13))].into();
-        let joint = Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], places).unwrap();
+        let location = |n: u128| ReplicaLocation { node: NodeId(uuid::Uuid::from_u128(n)) };
+        let locations: BTreeMap<u64, ReplicaLocation> =
+            [(1, location(11)), (2, location(12)), (3, location(13))].into();
+        let joint = Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], locations).unwrap();
         for payload in [
             EntryPayload::Blank,
             EntryPayload::Normal(EntryData(Bytes::from_static(b"commands"))),
@@ -164,8 +165,8 @@ mod tests {
 
     #[test]
     fn duplicate_and_trailing_data_is_rejected() {
-        let places = [(1, ReplicaLocation::default()), (2, ReplicaLocation::default())];
-        let membership = Membership::new(vec![BTreeSet::from([1, 2])], BTreeMap::from(places)).unwrap();
+        let locations = [(1, ReplicaLocation::default()), (2, ReplicaLocation::default())];
+        let membership = Membership::new(vec![BTreeSet::from([1, 2])], BTreeMap::from(locations)).unwrap();
         for payload in [EntryPayload::Blank, EntryPayload::Membership(membership)] {
             let bytes = encode_entry(&entry(payload));
             let longer = [&bytes[..], b"x"].concat();

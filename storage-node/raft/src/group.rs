@@ -100,7 +100,7 @@ pub enum GroupError {
 impl From<ProposeError> for GroupError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::NotLeader(place) => Self::NotLeader(place.map(|place| place.node)),
+            ProposeError::NotLeader(location) => Self::NotLeader(location.map(|location| location.node)),
             ProposeError::Unavailable => Self::Unavailable,
             ProposeError::Unknown(why) => Self::Unknown(why),
         }
@@ -408,14 +408,14 @@ impl Group {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
-        metrics.membership_config.get_node(&leader).map(|place| place.node)
+        metrics.membership_config.get_node(&leader).map(|location| location.node)
     }
 
     /// The nodes of all replicas of the group, as far as this replica knows.
     pub fn nodes(&self) -> Vec<NodeId> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        metrics.membership_config.nodes().map(|(_, place)| place.node).collect()
+        metrics.membership_config.nodes().map(|(_, location)| location.node).collect()
     }
 
     /// Waits until this replica knows a leader. Returns false after the timeout.

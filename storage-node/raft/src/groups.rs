@@ -200,7 +200,7 @@ impl Groups {
             .buffer_unordered(MAX_CONCURRENT_STARTS);
         let started: Vec<_> = starts.collect().await;
         started.into_iter().collect::<Result<Vec<()>, _>>()?;
-        orphans.into_iter().for_each(|seeded| groups.split_children.create_replica(seeded));
+        orphans.into_iter().for_each(|child| groups.split_children.create_replica(child));
         groups.tasks.lock().spawn(split::run(Arc::downgrade(&groups), to_adopt));
         groups.start_timers();
         Ok(groups)

@@ -3,7 +3,7 @@
 //! While an entry is in flight, new commands are queued, and become the next entry together. So an idle
 //! group responds at once, and a busy group writes large entries. Over a slow network, the next entry
 //! does not wait for the result: see [`latency`]. Entries are proposed in the order of the commands, unless
-//! a user delays others: see [`turns`].
+//! a user delays others: see [`fair_order`].
 //!
 //! Writes are not logged. The leader evaluates them first, and the entry has their effects: see [`evaluation`].
 //!
@@ -31,14 +31,14 @@ use state_machine::partition::execution::{Proposal, Subscribers, WriteRequest};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use self::turns::Turns;
+use self::fair_order::FairOrder;
 use super::group::RaftHandle;
 
 mod decision;
 mod evaluation;
+mod fair_order;
 mod latency;
 mod proposer;
-mod turns;
 mod waits;
 
 pub(crate) use evaluation::EvaluationDriver;
@@ -167,7 +167,7 @@ struct Queue {
     /// Their size.
     bytes: usize,
     last_number: u64,
-    turns: Turns,
+    fair_order: FairOrder,
     closed: bool,
     /// The number of entries that were taken from the queue and have no result yet.
     in_flight: usize,
@@ -251,7 +251,7 @@ impl Proposals {
         let user = user_of(&proposal).unwrap_or(UserId::SYSTEM);
         let mut queue = self.queue.lock();
         let write = (user, queue.last_number + 1);
-        queue.turns.prefetching.insert(write);
+        queue.fair_order.prefetching.insert(write);
         let answer = self.enqueue(queue, proposal, reservation.clone(), services);
         let proposals = Arc::clone(self);
         tokio::spawn(async move {
@@ -259,7 +259,7 @@ impl Proposals {
             let _ = AssertUnwindSafe(prefetch).catch_unwind().await;
             // The prefetch shares the memory of the request, which may have been rejected meanwhile.
             drop(reservation);
-            proposals.queue.lock().turns.prefetching.remove(&write);
+            proposals.queue.lock().fair_order.prefetching.remove(&write);
             proposals.arrived.notify_one();
         });
         answer
@@ -373,12 +373,12 @@ impl Proposals {
 
     /// Lets the writes of other users pass those of a user whose evaluation has just taken this long.
     fn charge(&self, user: UserId, time: Duration) {
-        self.queue.lock().turns.virtual_clocks.insert(user, clock::now() + time);
+        self.queue.lock().fair_order.virtual_clocks.insert(user, clock::now() + time);
     }
 
     /// The writes of a user stay in the queue while it waits for memory.
     fn set_awaiting_memory(&self, user: UserId, is_waiting: bool) {
-        let users = &mut self.queue.lock().turns.awaiting_memory;
+        let users = &mut self.queue.lock().fair_order.awaiting_memory;
         if is_waiting {
             users.insert(user);
         } else {
@@ -392,7 +392,7 @@ impl Proposals {
         if queue.is_held() {
             return None;
         }
-        let first = queue.commands.iter().find(|queued| queue.turns.is_ready(queued))?;
+        let first = queue.commands.iter().find(|queued| queue.fair_order.is_ready(queued))?;
         Some(Backlog { bytes: queue.bytes, begins_with_write: first.is_write() })
     }
 
@@ -403,12 +403,12 @@ impl Proposals {
         if queue.is_held() {
             return None;
         }
-        let Queue { commands, turns, .. } = &mut *queue;
-        let skipped = if only.is_some() { Vec::new() } else { turns.skipped_users(commands) };
-        let skips_none = only.is_none() && skipped.is_empty() && turns.prefetching.is_empty();
+        let Queue { commands, fair_order, .. } = &mut *queue;
+        let skipped = if only.is_some() { Vec::new() } else { fair_order.skipped_users(commands) };
+        let skips_none = only.is_none() && skipped.is_empty() && fair_order.prefetching.is_empty();
         let has_turn = |queued: &QueuedProposal| {
             let is_next = |user| only.map_or(!skipped.contains(&user), |only| only == user);
-            skips_none || queued.user().is_none_or(is_next) && !turns.awaits_prefetch(queued)
+            skips_none || queued.user().is_none_or(is_next) && !fair_order.awaits_prefetch(queued)
         };
         let first = commands.iter().find(|queued| has_turn(queued))?;
         let mut bytes = 0;
@@ -491,7 +491,7 @@ fn write_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
     match error {
         ClientWriteError::ForwardToLeader(forward) => match (forward.leader_id, forward.leader_node) {
             (None, None) => ProposeError::Unavailable,
-            (_, place) => ProposeError::NotLeader(place),
+            (_, location) => ProposeError::NotLeader(location),
         },
         ClientWriteError::LogEntryDiscarded(_) => ProposeError::Unknown("the leader changed"),
         ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {

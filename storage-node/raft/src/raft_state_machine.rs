@@ -34,7 +34,7 @@ use raft_log::type_config::{
     Entry, EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
 use runtime::admission::fair_share::MIN_SHARED_BYTES;
-use runtime::admission::{ApplyTurn, Load};
+use runtime::admission::{ApplyGuard, Load};
 use runtime::memory::{Holder, Purpose, UserId};
 use runtime::observability::metrics::Counter;
 use runtime::seams::{clock, fatal, threads};
@@ -121,8 +121,8 @@ impl StateMachine {
     }
 
     /// Sets the receiver of partitions that are split off. It gets them once they are written.
-    pub(crate) fn set_split_children(&mut self, seeds: Arc<SplitChildren>) {
-        self.split_children = Some(seeds);
+    pub(crate) fn set_split_children(&mut self, children: Arc<SplitChildren>) {
+        self.split_children = Some(children);
     }
 
     /// Sets the lock that a snapshot needs, because it can add buckets.
@@ -164,9 +164,9 @@ impl StateMachine {
             let key = keys::group_record(self.group, GroupRecord::Membership);
             changes.put(key, encode_snapshot_meta(&meta));
         }
-        let seeded = self.state.take_split_children();
-        if let Some(seeds) = &self.split_children {
-            seeded.iter().for_each(|seeded| seeds.register(seeded));
+        let child = self.state.take_split_children();
+        if let Some(children) = &self.split_children {
+            child.iter().for_each(|child| children.register(child));
         }
         let deleted = self.applied.deletion_waiters().awaited(changes.deleted_items());
         self.engine.write(changes)?;
@@ -174,8 +174,8 @@ impl StateMachine {
         if !deleted.is_empty() {
             self.applied.deletion_waiters().wake(&deleted);
         }
-        if let Some(seeds) = &self.split_children {
-            seeded.into_iter().for_each(|seeded| seeds.create_replica(seeded));
+        if let Some(children) = &self.split_children {
+            child.into_iter().for_each(|child| children.create_replica(child));
         }
         for (responder, results) in pending.drain(..) {
             responder.send(EntryResults(results));
@@ -205,7 +205,7 @@ impl StateMachine {
         let mut applied = 0;
         let mut bytes = 0;
         let load = Arc::clone(&self.load);
-        let mut turn = ApplyTurn::new(&load);
+        let mut guard = ApplyGuard::new(&load);
         let mut reader = self.log.as_ref().map(LogStore::command_reader);
         let mut prefetched_entries = 0_usize;
         if let GroupState::Partition(partition) = &mut self.state {
@@ -231,7 +231,7 @@ impl StateMachine {
                 if let Some((prefetch, holder)) = self.plan_prefetch([&entry].into_iter().chain(following)) {
                     // Other groups must not wait for this one while it waits for the disk.
                     self.write_pending(&mut pending)?;
-                    turn.release();
+                    guard.release();
                     // Proposers hold memory of this pool while they wait for the apply.
                     prefetch.run_with_free_memory(&self.load.pools.evaluations, holder).await;
                 }
@@ -239,11 +239,11 @@ impl StateMachine {
             let paced_bytes = size + std::mem::take(&mut self.unpaced_bytes);
             if self.is_paced(paced_bytes) {
                 self.write_pending(&mut pending)?;
-                turn.pace(&*self.engine, paced_bytes).await;
+                guard.pace(&*self.engine, paced_bytes).await;
             }
             // What a small entry derives is known only afterwards, so the recent entries stand in for it.
             let is_large = size > MAX_INLINE_BYTES || self.suspect_entries > 0;
-            turn.acquire(is_large, self.engine.is_stalled()).await;
+            guard.acquire(is_large, self.engine.is_stalled()).await;
             if let Some(mut reader) = second_reader {
                 entry = reader.complete(entry, 0).await?;
             }
@@ -279,7 +279,7 @@ impl StateMachine {
                 || digest.is_some()
             {
                 self.write(&mut pending)?;
-                turn.release();
+                guard.release();
             }
             if let Some(id) = digest.filter(|_| !self.applied.is_frozen()) {
                 self.applied.health().pin(PinnedEntry {
@@ -550,7 +550,9 @@ impl PinnedGroup {
     /// for the meta group.
     fn owned(&self) -> StateResult<Option<Descriptor>> {
         Ok(match &self.bootstrap {
-            Bootstrap::Partition(born) => Some(descriptor_in(self.group, &*self.pinned)?.unwrap_or(*born)),
+            Bootstrap::Partition(initial) => {
+                Some(descriptor_in(self.group, &*self.pinned)?.unwrap_or(*initial))
+            }
             Bootstrap::Meta => None,
         })
     }

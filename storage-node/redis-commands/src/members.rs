@@ -127,9 +127,9 @@ pub(crate) fn random_entries(
         let rank = if count < 0 {
             context.random_below(length)
         } else {
-            let place = drawn + context.random_below(length - drawn);
+            let position = drawn + context.random_below(length - drawn);
             let first = moved.get(&drawn).copied().unwrap_or(drawn);
-            moved.insert(place, first).unwrap_or(place)
+            moved.insert(position, first).unwrap_or(position)
         };
         let entry = collection.tree(context, 0).at(rank)?.unwrap_or_default();
         context.hold(entry.0.len() + entry.1.len())?;

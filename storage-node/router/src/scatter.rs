@@ -87,13 +87,13 @@ impl BatchScope {
     }
 
     /// The request for the operations with these indexes in the batch: a smaller batch, or a single operation.
-    fn prepare(&self, places: &[usize], kind: OperationKind) -> Arc<PreparedOperation> {
+    fn prepare(&self, indexes: &[usize], kind: OperationKind) -> Arc<PreparedOperation> {
         let retry = self.retry.as_ref().filter(|_| kind.is_write());
         let mut positions = Vec::new();
         if let Some(retry) = retry {
             let single = Some(&kind).filter(|kind| !kind.may_span_partitions());
-            let operations = places.iter().zip(single.into_iter().chain(kind.inner()));
-            positions.extend(operations.map(|(place, kind)| retry::position_in_batch(retry, *place, kind)));
+            let operations = indexes.iter().zip(single.into_iter().chain(kind.inner()));
+            positions.extend(operations.map(|(index, kind)| retry::position_in_batch(retry, *index, kind)));
         }
         let mut request = PartitionRequest {
             retry: retry.cloned(),
@@ -112,13 +112,13 @@ impl BatchScope {
 /// Operations for one partition, with their indexes in the batch.
 #[derive(Default)]
 struct SubBatch {
-    places: Vec<usize>,
+    indexes: Vec<usize>,
     operations: Vec<Operation>,
 }
 
 impl SubBatch {
-    fn push(&mut self, place: usize, kind: OperationKind) {
-        self.places.push(place);
+    fn push(&mut self, index: usize, kind: OperationKind) {
+        self.indexes.push(index);
         self.operations.push(Operation::from(kind));
     }
 }
@@ -217,10 +217,10 @@ impl Router {
             });
         };
         for batch in of_partitions.into_values() {
-            if !batch.writes.places.is_empty() {
+            if !batch.writes.indexes.is_empty() {
                 push(self.begin_sub_batch(context, scope, batch.writes));
             }
-            if batch.reads.places.is_empty() {
+            if batch.reads.indexes.is_empty() {
                 continue;
             }
             if !is_limited {
@@ -253,19 +253,19 @@ impl Router {
         scope: &Arc<BatchScope>,
         mut sub_batch: SubBatch,
     ) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
-        if let ([place], [_]) = (sub_batch.places.as_slice(), sub_batch.operations.as_slice()) {
-            let place = *place;
+        if let ([index], [_]) = (sub_batch.indexes.as_slice(), sub_batch.operations.as_slice()) {
+            let index = *index;
             let kind = sub_batch.operations.pop().and_then(|operation| operation.operation);
             let Some(kind) = kind else { return std::future::ready(Vec::new()).boxed() };
-            let done = self.begin_routed(context, scope.prepare(&[place], kind));
+            let done = self.begin_routed(context, scope.prepare(&[index], kind));
             return done
                 .map(move |(outcome, _)| {
-                    vec![(place, outcome.map_or_else(Into::into, PartitionResponse::into_result))]
+                    vec![(index, outcome.map_or_else(Into::into, PartitionResponse::into_result))]
                 })
                 .boxed();
         }
-        let SubBatch { mut places, operations } = sub_batch;
-        let mut prepared = scope.prepare(&places, batch_of(operations));
+        let SubBatch { mut indexes, operations } = sub_batch;
+        let mut prepared = scope.prepare(&indexes, batch_of(operations));
         let done = self.begin_routed(context, Arc::clone(&prepared));
         let router = Arc::clone(self);
         let context = context.clone();
@@ -278,17 +278,17 @@ impl Router {
                 && !context.remaining().is_zero()
             {
                 let mut rest = SubBatch::default();
-                for ((place, kind), result) in
-                    places.into_iter().zip(operations_of(&prepared)).zip(response.results.drain(..))
+                for ((index, kind), result) in
+                    indexes.into_iter().zip(operations_of(&prepared)).zip(response.results.drain(..))
                 {
                     if is_deferred(&result) {
-                        rest.push(place, kind.clone());
+                        rest.push(index, kind.clone());
                     } else {
-                        earlier.push((place, result));
+                        earlier.push((index, result));
                     }
                 }
-                prepared = scope.prepare(&rest.places, batch_of(rest.operations));
-                places = rest.places;
+                prepared = scope.prepare(&rest.indexes, batch_of(rest.operations));
+                indexes = rest.indexes;
                 outcome = router
                     .begin_routed(&context, Arc::clone(&prepared))
                     .await
@@ -296,26 +296,26 @@ impl Router {
                     .and_then(BatchRequest::response);
             }
             let mut results: Vec<_> = match outcome {
-                Ok(response) if response.results.len() == places.len() => {
-                    places.into_iter().zip(response.results).collect()
+                Ok(response) if response.results.len() == indexes.len() => {
+                    indexes.into_iter().zip(response.results).collect()
                 }
-                Ok(_) => refuse_all(places, &failure::mismatched_result()),
+                Ok(_) => refuse_all(indexes, &failure::mismatched_result()),
                 // The partition was split. Nothing was done, and the operations now belong to
                 // several partitions.
                 Err(failure) if failure.is_wrong_epoch() && !context.remaining().is_zero() => {
                     let pause = Duration::from_millis(random::between(RETRY_DELAY_MS.0, RETRY_DELAY_MS.1));
                     tokio::time::sleep(pause).await;
-                    let mut retried = Vec::with_capacity(places.len());
-                    for (place, kind) in places.into_iter().zip(operations_of(&prepared)) {
+                    let mut retried = Vec::with_capacity(indexes.len());
+                    for (index, kind) in indexes.into_iter().zip(operations_of(&prepared)) {
                         // The table may no longer allow any keys.
                         match router.check_slots(scope.table.id, Some(kind)) {
-                            Ok(()) => retried.push((place, kind.clone())),
-                            Err(failure) => earlier.push((place, failure.into())),
+                            Ok(()) => retried.push((index, kind.clone())),
+                            Err(failure) => earlier.push((index, failure.into())),
                         }
                     }
                     router.begin_sub_batches(&context, &scope, retried).await
                 }
-                Err(failure) => refuse_all(places, &failure),
+                Err(failure) => refuse_all(indexes, &failure),
             };
             results.append(&mut earlier);
             results
@@ -380,8 +380,8 @@ fn is_deferred(result: &OperationResult) -> bool {
     matches!(&result.result, Some(ResultKind::Failure(failure)) if failure.reason() == Reason::WriteDeferred)
 }
 
-fn refuse_all(places: Vec<usize>, failure: &Failure) -> Vec<(usize, OperationResult)> {
-    places.into_iter().map(|place| (place, failure.clone().into())).collect()
+fn refuse_all(indexes: Vec<usize>, failure: &Failure) -> Vec<(usize, OperationResult)> {
+    indexes.into_iter().map(|index| (index, failure.clone().into())).collect()
 }
 
 /// All results of a batch are sent in one message. Gets whose items exceed its limit are replaced by an error. The

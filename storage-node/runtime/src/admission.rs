@@ -18,7 +18,7 @@ use placement::{Table, TableId, TableName};
 use proto::failure;
 use proto::v1::Failure;
 
-pub use self::apply_queues::ApplyTurn;
+pub use self::apply_queues::ApplyGuard;
 pub use self::calls::{Call, ConnectionCalls};
 pub use self::demand::Demand;
 use self::fair_share::{FairShare, Turn};

@@ -141,11 +141,11 @@ impl PodCluster {
     }
 
     fn create_pod(&self, node: usize) -> anyhow::Result<Pod> {
-        let place = self.folder.join(name_of(node));
+        let path = self.folder.join(name_of(node));
         let (group, volume, prefix) = match &self.limits {
             PodLimits::Storage { memory_bytes, volume_bytes, disk } => {
                 let group = ControlGroup::with_memory_limit(*memory_bytes)?;
-                let volume = Volume::mount(&place.with_extension("image"), *volume_bytes)?;
+                let volume = Volume::mount(&path.with_extension("image"), *volume_bytes)?;
                 let prefix = disk.attach(&volume, &group)?;
                 (group, Some(volume), prefix)
             }
@@ -155,7 +155,7 @@ impl PodCluster {
                 (group, None, Vec::new())
             }
         };
-        let data = place.join("data");
+        let data = path.join("data");
         fs::create_dir_all(&data)?;
         let prefix = group.prefix().into_iter().chain(prefix).collect();
         Ok(Pod { process: None, _control_group: group, volume, prefix, data })

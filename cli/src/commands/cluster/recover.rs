@@ -193,11 +193,11 @@ fn plan_text(response: &RecoverResponse, nodes: &[NodeStatus], now_ms: u64, next
     let alone = response.partitions.len() - empty;
     let mut columns = Columns::new(["PARTITION", "CONTINUES ON", "LAST WRITE"]);
     for partition in &response.partitions {
-        let (place, last) = match partition.replica {
+        let (location, last) = match partition.replica {
             0 => ("(empty)".to_owned(), "all data is lost".to_owned()),
             _ => (node_name(partition, nodes), last_write(partition.clock_ms, now_ms)),
         };
-        columns.row([format!("{}/{}", partition.table, partition.partition), place, last]);
+        columns.row([format!("{}/{}", partition.table, partition.partition), location, last]);
     }
     let affected = if response.partitions.is_empty() {
         String::new()

@@ -30,7 +30,7 @@ struct State {
     table: String,
     only_database: Option<u64>,
     #[serde(flatten)]
-    place: Position,
+    position: Position,
     /// CRC32C of the last [`COMPARED_BYTES`] before the position.
     before: u32,
 }
@@ -80,22 +80,23 @@ impl Checkpoint {
                 .map_or("neither --db nor --table".to_owned(), |number| format!("--db {number}"));
             return Err(UsageError(format!("{path} belongs to an import with {option}")).into());
         }
-        let same = self.file.metadata()?.len() >= state.place.offset
-            && checksum_before(&self.file, state.place.offset)? == state.before;
+        let same = self.file.metadata()?.len() >= state.position.offset
+            && checksum_before(&self.file, state.position.offset)? == state.before;
         anyhow::ensure!(
             same,
             "the imported part of the file has changed: import it from the beginning, without --resume"
         );
-        Ok(state.place)
+        Ok(state.position)
     }
 
     /// Saves a position, unless it is the saved one.
-    pub fn save(&mut self, place: Position) -> anyhow::Result<()> {
-        if self.saved != Some(place) {
-            let before = checksum_before(&self.file, place.offset)?;
-            let state = State { table: self.table.clone(), only_database: self.only_database, place, before };
+    pub fn save(&mut self, position: Position) -> anyhow::Result<()> {
+        if self.saved != Some(position) {
+            let before = checksum_before(&self.file, position.offset)?;
+            let state =
+                State { table: self.table.clone(), only_database: self.only_database, position, before };
             checkpoint_file::save(&self.path, &state)?;
-            self.saved = Some(place);
+            self.saved = Some(position);
         }
         Ok(())
     }
@@ -125,11 +126,11 @@ mod tests {
         let path = folder.path().join("items.jsonl");
         let open = |table| Checkpoint::new(&path, File::open(&path).unwrap(), table, Some(3));
         fs::write(&path, "one\ntwo\nthr").unwrap();
-        let place = Position { offset: 8, number: 3 };
+        let position = Position { offset: 8, number: 3 };
         assert!(open("t").load().unwrap_err().to_string().contains("without --resume"));
-        open("t").save(place).unwrap();
+        open("t").save(position).unwrap();
         fs::write(&path, "one\ntwo\nthree\nfour\n").unwrap();
-        assert_eq!(open("t").load().unwrap(), place);
+        assert_eq!(open("t").load().unwrap(), position);
         assert!(open("other").load().unwrap_err().to_string().contains("the table \"t\""));
         let of_all = Checkpoint { only_database: None, ..open("t") };
         assert!(of_all.load().unwrap_err().to_string().contains("with --db 3"));

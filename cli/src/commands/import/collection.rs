@@ -13,7 +13,7 @@ use crate::item_file::{FileItem, Part, Position, redis_type};
 #[derive(Debug)]
 pub struct PartWrite {
     /// The position of the first part. An import is resumed there.
-    pub place: Position,
+    pub position: Position,
     pub key: Bytes,
     pub is_first: bool,
     pub has_more: bool,
@@ -24,7 +24,7 @@ pub struct PartWrite {
 
 impl PartWrite {
     /// `id` is the same for all parts of a collection, and tells them from those of another import.
-    pub fn new(place: Position, item: FileItem, part: Part, id: u32, if_absent: bool) -> Self {
+    pub fn new(position: Position, item: FileItem, part: Part, id: u32, if_absent: bool) -> Self {
         let Part { number, has_more, elements } = part;
         let name = redis_type(item.content).name();
         let mut command: Vec<Bytes> = vec!["IMPORTPART".into(), redis_key(item.key.clone()), name.into()];
@@ -44,7 +44,7 @@ impl PartWrite {
             command.push(decimal(element.len() as u64));
             command.extend(element);
         }
-        Self { place, key: item.key, is_first: number == 0, has_more, bytes: bytes as u64, command }
+        Self { position, key: item.key, is_first: number == 0, has_more, bytes: bytes as u64, command }
     }
 
     /// Returns false if the key exists and must not be replaced.

@@ -43,7 +43,7 @@ struct OpenCollection {
     next_part: u64,
     id: u32,
     /// The position of its first part.
-    place: Position,
+    position: Position,
     /// An empty chunk in the tracker, which keeps the checkpoint before the first part.
     chunk: u64,
 }
@@ -64,7 +64,7 @@ pub struct ImportOptions {
 #[derive(Debug, Default)]
 struct PartialChunk {
     number: u64,
-    places: Vec<Position>,
+    positions: Vec<Position>,
     operations: Vec<trilith_client::Operation>,
     parts: Vec<PartWrite>,
     /// The keys of these parts.
@@ -104,7 +104,7 @@ impl Dispatcher {
         while !*self.stop.borrow() {
             let before = self.reader.position();
             let taken = match self.next_item() {
-                Ok(Some((place, item))) => self.add(item, place, runtime),
+                Ok(Some((position, item))) => self.add(item, position, runtime),
                 Ok(None) => {
                     if self.send_all(runtime).is_ok() {
                         self.tracker.read_to(before);
@@ -141,57 +141,57 @@ impl Dispatcher {
         let next = self.reader.next_item();
         let found = next.as_ref().ok().and_then(Option::as_ref);
         let number = found.and_then(|(_, item)| item.part.as_ref()).map_or(0, |part| part.number);
-        let (place, key, missing) = match (&self.collection, found) {
+        let (position, key, missing) = match (&self.collection, found) {
             (Some(open), Some((_, item)))
                 if item.key == open.key && item.content == open.content && number == open.next_part =>
             {
                 return next;
             }
-            (Some(open), _) => (open.place, open.key.clone(), open.next_part),
-            (None, Some((place, item))) if number > 0 => (*place, item.key.clone(), 0),
+            (Some(open), _) => (open.position, open.key.clone(), open.next_part),
+            (None, Some((position, item))) if number > 0 => (*position, item.key.clone(), 0),
             (None, _) => return next,
         };
         Err(match next {
             Err(ReadError::Item { at, why }) => ReadError::File { at, why },
             Err(fault) => fault,
             Ok(_) => ReadError::File {
-                at: self.tracker.location(place),
+                at: self.tracker.location(position),
                 why: format!("the key {} is incomplete: its part {missing} is missing", show_key(&key)),
             },
         })
     }
 
-    fn add(&mut self, mut item: FileItem, place: Position, runtime: &Handle) -> Result<(), WorkersEnded> {
+    fn add(&mut self, mut item: FileItem, position: Position, runtime: &Handle) -> Result<(), WorkersEnded> {
         let worker = worker_of(&item.key, self.queues.len());
         // The parts in a chunk are written concurrently, and after its other items.
         if self.chunks.get(worker).is_some_and(|chunk| chunk.part_keys.contains(&item.key)) {
             self.send(worker, runtime)?;
         }
-        let place = self.collection.as_ref().map_or(place, |open| open.place);
+        let position = self.collection.as_ref().map_or(position, |open| open.position);
         let Some(chunk) = self.chunks.get_mut(worker) else { return Err(WorkersEnded) };
         if chunk.count() == 0 {
-            chunk.number = self.tracker.open_chunk(place);
+            chunk.number = self.tracker.open_chunk(position);
         }
         let size = item.size();
         if let Some(part) = item.part.take() {
             let open = self.collection.take();
             let id = open.as_ref().map_or_else(rand::random, |open| open.id);
             if part.has_more {
-                let chunk = open.map_or_else(|| self.tracker.open_chunk(place), |open| open.chunk);
+                let chunk = open.map_or_else(|| self.tracker.open_chunk(position), |open| open.chunk);
                 let key = item.key.clone();
                 let content = item.content;
                 let next_part = part.number + 1;
-                self.collection = Some(OpenCollection { key, content, next_part, id, place, chunk });
+                self.collection = Some(OpenCollection { key, content, next_part, id, position, chunk });
             } else if let Some(open) = open {
                 self.tracker.close_chunk(open.chunk, Counts::default(), None);
             }
             chunk.bytes += size;
             chunk.part_keys.insert(item.key.clone());
-            chunk.parts.push(PartWrite::new(place, item, part, id, self.options.condition.is_some()));
+            chunk.parts.push(PartWrite::new(position, item, part, id, self.options.condition.is_some()));
         } else {
             let operation = item.into_put(self.options.condition);
             chunk.bytes += operation.size();
-            chunk.places.push(place);
+            chunk.positions.push(position);
             chunk.operations.push(operation);
         }
         if chunk.count() >= self.options.chunk_items || chunk.bytes >= CHUNK_BYTES {
@@ -227,11 +227,12 @@ impl Dispatcher {
         if chunk.count() == 0 {
             return Ok(());
         }
-        let PartialChunk { number, places, operations, parts, bytes, .. } = std::mem::take(chunk);
+        let PartialChunk { number, positions, operations, parts, bytes, .. } = std::mem::take(chunk);
         // An item that is larger than the limit takes all permits.
         let permits = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, MAX_IN_FLIGHT_KIB);
         let room = runtime.block_on(Arc::clone(&self.permits).acquire_many_owned(permits)).ok();
-        to.blocking_send(Chunk { number, places, operations, parts, permits: room }).map_err(|_| WorkersEnded)
+        to.blocking_send(Chunk { number, positions, operations, parts, permits: room })
+            .map_err(|_| WorkersEnded)
     }
 }
 
@@ -265,7 +266,7 @@ mod tests {
         let chunk = queues[0].recv().await.unwrap();
         let keys: Vec<_> = chunk.operations.iter().map(|operation| operation.key().clone()).collect();
         assert_eq!(keys, ["b"]);
-        assert_eq!(chunk.places.iter().map(|place| place.number).collect::<Vec<_>>(), [3]);
+        assert_eq!(chunk.positions.iter().map(|position| position.number).collect::<Vec<_>>(), [3]);
     }
 
     /// Dispatches lines to one worker that acknowledges everything. Returns the number of values and parts in each chunk.

@@ -62,10 +62,10 @@ impl Pass {
 
 impl SourceKind {
     /// Converts a position to the form shown to users.
-    pub fn location(self, place: Position) -> Location {
+    pub fn location(self, position: Position) -> Location {
         match self {
-            Self::Items(format) => format.location(place),
-            Self::Redis => Location::ScannedKeys(place.offset),
+            Self::Items(format) => format.location(position),
+            Self::Redis => Location::ScannedKeys(position.offset),
         }
     }
 }

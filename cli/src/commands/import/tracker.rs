@@ -85,13 +85,13 @@ impl Tracker {
     }
 
     /// Converts a position to the form shown to users.
-    pub fn location(&self, place: Position) -> Location {
-        self.source.location(place)
+    pub fn location(&self, position: Position) -> Location {
+        self.source.location(position)
     }
 
     /// Names an item in messages: by its line, or else also by its key.
-    pub fn item_name(&self, place: Position, key: &[u8]) -> String {
-        match self.location(place) {
+    pub fn item_name(&self, position: Position, key: &[u8]) -> String {
+        match self.location(position) {
             line @ Location::Line(_) => line.to_string(),
             location => format!("{location}: the key {}", show_key(key)),
         }
@@ -99,12 +99,12 @@ impl Tracker {
 
     /// Opens a chunk that begins with the item at this position. All items before it must be in
     /// chunks already.
-    pub fn open_chunk(&self, place: Position) -> u64 {
+    pub fn open_chunk(&self, position: Position) -> u64 {
         let mut state = self.state();
         let chunk = state.next_chunk;
         state.next_chunk += 1;
-        state.read_to = state.read_to.max(place);
-        state.open.insert(chunk, place);
+        state.read_to = state.read_to.max(position);
+        state.open.insert(chunk, position);
         chunk
     }
 
@@ -114,7 +114,7 @@ impl Tracker {
         let mut state = self.state();
         state.counts.add(counts);
         match left {
-            Some(place) => state.open.insert(chunk, place),
+            Some(position) => state.open.insert(chunk, position),
             None => state.open.remove(&chunk),
         };
     }
@@ -140,8 +140,8 @@ impl Tracker {
     }
 
     /// Records how far the file has been read. All items before this position must be in chunks.
-    pub fn read_to(&self, place: Position) {
-        self.state().read_to = place;
+    pub fn read_to(&self, position: Position) {
+        self.state().read_to = position;
     }
 
     /// Records that the whole file has been read.
@@ -151,15 +151,15 @@ impl Tracker {
 
     /// Records an error. If there are several, the first in the file is kept. An unknown outcome
     /// takes precedence over all others.
-    pub fn fail(&self, place: Position, error: ImportError) {
+    pub fn fail(&self, position: Position, error: ImportError) {
         let mut state = self.state();
-        let rank = |place: Position, error: &ImportError| (!error.is_unknown(), place);
+        let rank = |position: Position, error: &ImportError| (!error.is_unknown(), position);
         let takes_precedence = match &state.error {
-            Some((position, recorded)) => rank(place, &error) < rank(*position, recorded),
+            Some((recorded_at, recorded)) => rank(position, &error) < rank(*recorded_at, recorded),
             None => true,
         };
         if takes_precedence {
-            state.error = Some((place, error));
+            state.error = Some((position, error));
         }
     }
 

@@ -33,7 +33,7 @@ pub struct Chunk {
     /// The number of the chunk in the tracker.
     pub number: u64,
     /// The position of each operation in the file.
-    pub places: Vec<Position>,
+    pub positions: Vec<Position>,
     pub operations: Vec<Operation>,
     /// Parts of different collections. They are written after the operations.
     pub parts: Vec<PartWrite>,
@@ -72,8 +72,8 @@ struct ChunkResult {
 }
 
 impl ChunkResult {
-    fn leave(&mut self, place: Position) {
-        self.left = Some(self.left.map_or(place, |left| left.min(place)));
+    fn leave(&mut self, position: Position) {
+        self.left = Some(self.left.map_or(position, |left| left.min(position)));
     }
 }
 
@@ -129,17 +129,22 @@ impl Worker {
     }
 
     async fn send(&self, chunk: Chunk, open: &mut OpenKeys) {
-        let Chunk { number, places, operations, parts, permits: room } = chunk;
+        let Chunk { number, positions, operations, parts, permits: room } = chunk;
         let mut total = ChunkResult::default();
         if !operations.is_empty() {
-            self.send_operations(&places, &operations, &mut total).await;
+            self.send_operations(&positions, &operations, &mut total).await;
         }
         self.send_parts(parts, open, &mut total).await;
         self.tracker.close_chunk(number, total.counts, total.left);
         drop(room);
     }
 
-    async fn send_operations(&self, places: &[Position], operations: &[Operation], total: &mut ChunkResult) {
+    async fn send_operations(
+        &self,
+        positions: &[Position],
+        operations: &[Operation],
+        total: &mut ChunkResult,
+    ) {
         let mut results = self.write(operations).await;
         // If the batch as a whole exceeds a limit, every operation in it is rejected. Retry only
         // these one by one. Other errors concern a single item, and a retry would reorder the
@@ -152,14 +157,14 @@ impl Worker {
                 }
             }
         }
-        for ((place, operation), result) in places.iter().zip(operations).zip(results) {
+        for ((position, operation), result) in positions.iter().zip(operations).zip(results) {
             match result {
                 Ok(OperationResult::Put(put)) if !put.applied => total.counts.present += 1,
                 Ok(_) => {
                     total.counts.imported += 1;
                     total.counts.bytes += bytes_of(operation);
                 }
-                Err(error) => self.record_error(*place, operation.key(), error, total),
+                Err(error) => self.record_error(*position, operation.key(), error, total),
             }
         }
     }
@@ -172,9 +177,9 @@ impl Worker {
         let writes: Vec<_> = parts.into_iter().map(|part| self.write_part(part)).collect();
         let mut writes = futures::stream::iter(writes).buffer_unordered(CONCURRENT_PARTS);
         while let Some((part, result)) = writes.next().await {
-            let PartWrite { place, key, is_first, has_more, bytes, .. } = part;
+            let PartWrite { position, key, is_first, has_more, bytes, .. } = part;
             match result {
-                None => total.leave(place),
+                None => total.leave(position),
                 Some(Ok(true)) if has_more => {
                     total.counts.bytes += bytes;
                     open.incomplete.insert(key);
@@ -192,7 +197,7 @@ impl Worker {
                     if is_first && has_more && matches!(error, Error::OutcomeUnknown(_)) {
                         open.incomplete.insert(key.clone());
                     }
-                    self.record_error(place, &key, error, total);
+                    self.record_error(position, &key, error, total);
                     open.skipped.extend(has_more.then_some(key));
                 }
             }
@@ -220,8 +225,8 @@ impl Worker {
     }
 
     /// Skips an item that could not be written, or stops the import.
-    fn record_error(&self, place: Position, key: &[u8], error: Error, total: &mut ChunkResult) {
-        let name = || self.tracker.item_name(place, key);
+    fn record_error(&self, position: Position, key: &[u8], error: Error, total: &mut ChunkResult) {
+        let name = || self.tracker.item_name(position, key);
         let failure = match is_rejection(&error) {
             true if self.skip_bad => {
                 note(format_args!("skipped {}: {error}", name()));
@@ -232,8 +237,8 @@ impl Worker {
             _ => ImportError::Item(name(), error),
         };
         total.counts.unknown += u64::from(failure.is_unknown());
-        total.leave(place);
-        self.tracker.fail(place, failure);
+        total.leave(position);
+        self.tracker.fail(position, failure);
         self.stop.send_replace(true);
     }
 }

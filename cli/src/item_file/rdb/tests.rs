@@ -146,7 +146,8 @@ fn an_empty_collection_is_left_out() {
 fn all_parts_of_a_collection_have_its_position() {
     let file = [&b"REDIS0004\x01\x01l\x47\xd1"[..], &b"\x01a".repeat(2_001), b"\xff"].concat();
     let parts = read(&file, 0, None).into_iter().map(Result::unwrap);
-    let parts = parts.map(|(place, item)| (place.offset, item.has_more(), item.part.unwrap().elements.len()));
+    let parts =
+        parts.map(|(position, item)| (position.offset, item.has_more(), item.part.unwrap().elements.len()));
     assert_eq!(parts.collect::<Vec<_>>(), [(9, true, 1_000), (9, true, 1_000), (9, false, 1)]);
 }
 
@@ -235,8 +236,8 @@ fn another_database_can_be_read() {
 #[test]
 fn reading_resumes_at_every_key() {
     let all: Vec<_> = read(FILE, 0, None).into_iter().filter_map(Result::ok).collect();
-    for (at, (place, _)) in all.iter().enumerate() {
-        let rest: Vec<_> = read(FILE, 0, Some(*place)).into_iter().filter_map(Result::ok).collect();
+    for (at, (position, _)) in all.iter().enumerate() {
+        let rest: Vec<_> = read(FILE, 0, Some(*position)).into_iter().filter_map(Result::ok).collect();
         assert_eq!(rest, all[at..]);
     }
 }

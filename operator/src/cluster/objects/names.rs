@@ -3,7 +3,7 @@
 use crds::cluster::NODES_SUFFIX;
 
 use crate::cluster::certificates::Purpose;
-use crate::cluster::observed::{PreflightPlace, Seat};
+use crate::cluster::observed::{PreflightScope, Seat};
 
 /// The name of a pod's data volume, and the prefix of claim names.
 pub const DATA: &str = "data";
@@ -38,22 +38,22 @@ pub fn seat_of_claim(cluster: &str, name: &str) -> Option<Seat> {
 }
 
 /// A preflight pod of a node.
-pub fn preflight(cluster: &str, seat: &Seat, place: PreflightPlace) -> String {
-    stateful_set(cluster, &seat.pool, seat.ordinal) + preflight_suffix(place)
+pub fn preflight(cluster: &str, seat: &Seat, scope: PreflightScope) -> String {
+    stateful_set(cluster, &seat.pool, seat.ordinal) + preflight_suffix(scope)
 }
 
 /// The seat and the place of a preflight pod. None: the name is that of another pod.
-pub fn seat_of_preflight(cluster: &str, name: &str) -> Option<(Seat, PreflightPlace)> {
-    let places = [PreflightPlace::SameMachine, PreflightPlace::AnyMachine];
+pub fn seat_of_preflight(cluster: &str, name: &str) -> Option<(Seat, PreflightScope)> {
+    let places = [PreflightScope::SameMachine, PreflightScope::AnyMachine];
     places
         .into_iter()
-        .find_map(|place| Some((seat_of_set(cluster, name.strip_suffix(preflight_suffix(place))?)?, place)))
+        .find_map(|scope| Some((seat_of_set(cluster, name.strip_suffix(preflight_suffix(scope))?)?, scope)))
 }
 
-fn preflight_suffix(place: PreflightPlace) -> &'static str {
-    match place {
-        PreflightPlace::SameMachine => "-preflight",
-        PreflightPlace::AnyMachine => "-preflight-any",
+fn preflight_suffix(scope: PreflightScope) -> &'static str {
+    match scope {
+        PreflightScope::SameMachine => "-preflight",
+        PreflightScope::AnyMachine => "-preflight-any",
     }
 }
 

@@ -17,7 +17,7 @@ use super::labels::{self, COMPONENT, PREFLIGHT, STORAGE};
 use super::placement::{POD_NAME, admit_replacements, affinity_terms, require, restrict};
 use super::pod::{self, HOST};
 use super::{names, owned_metadata};
-use crate::cluster::observed::{Placement, PreflightPlace, Seat};
+use crate::cluster::observed::{Placement, PreflightScope, Seat};
 use crate::cluster::resources::requested;
 use crate::cluster::validate::{ValidCluster, ValidPool};
 
@@ -44,7 +44,7 @@ pub struct Surroundings<'a> {
 pub fn preflight(
     cluster: &ValidCluster,
     pool: &ValidPool,
-    place: PreflightPlace,
+    scope: PreflightScope,
     node: &Surroundings<'_>,
 ) -> Pod {
     let present = names::pod(&cluster.name, &node.seat.pool, node.seat.ordinal);
@@ -58,18 +58,18 @@ pub fn preflight(
     metadata.annotations.get_or_insert_default().extend([owned(LINKERD_INJECTION)]);
     let mut spec = template.spec.unwrap_or_default();
     count_as_storage_pod(&mut spec);
-    let resources = resources(&spec, (place == PreflightPlace::SameMachine).then_some(node.present));
+    let resources = resources(&spec, (scope == PreflightScope::SameMachine).then_some(node.present));
     only_print_version(&mut spec, resources);
-    match place {
-        PreflightPlace::SameMachine => pin(&mut spec, &present, node.host),
-        PreflightPlace::AnyMachine => {
+    match scope {
+        PreflightScope::SameMachine => pin(&mut spec, &present, node.host),
+        PreflightScope::AnyMachine => {
             node.volume_affinity.iter().for_each(|required| narrow_machines(&mut spec, required));
         }
     }
     let metadata = ObjectMeta {
         labels: metadata.labels,
         annotations: metadata.annotations,
-        ..owned_metadata(cluster, names::preflight(&cluster.name, node.seat, place))
+        ..owned_metadata(cluster, names::preflight(&cluster.name, node.seat, scope))
     };
     Pod { metadata, spec: Some(spec), status: None }
 }
@@ -190,7 +190,7 @@ mod tests {
     use crate::cluster::validate::validate;
 
     /// The preflight pod for a pool with one core and 1Gi, whose present pod has the default resources.
-    fn preflight_at(place: PreflightPlace) -> Value {
+    fn preflight_at(scope: PreflightScope) -> Value {
         let cluster = |pool: Pool| {
             let mut resource = KVCluster::new("kv", KVClusterSpec::of_pools(vec![pool]));
             resource.metadata.uid = Some("00000000-0000-0000-0000-0000000000c1".to_owned());
@@ -208,12 +208,12 @@ mod tests {
             volume_affinity: serde_json::from_value(json!({ "nodeSelectorTerms": [zone] })).unwrap(),
             has_zones: true,
         };
-        json!(preflight(&new, &new.pools[0], place, &node))
+        json!(preflight(&new, &new.pools[0], scope, &node))
     }
 
     #[test]
     fn beside_the_present_pod_it_requests_only_the_difference() {
-        let pod = preflight_at(PreflightPlace::SameMachine);
+        let pod = preflight_at(PreflightScope::SameMachine);
         let requests = json!({ "cpu": "900m", "memory": format!("{}m", (512_u64 << 20) * 1_000) });
         assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"], requests);
         assert!(pod["spec"]["affinity"]["podAffinity"].to_string().contains("kv-a-2-0"), "{pod}");
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn elsewhere_it_requests_everything_where_the_volume_can_follow() {
-        let pod = preflight_at(PreflightPlace::AnyMachine);
+        let pod = preflight_at(PreflightScope::AnyMachine);
         assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["cpu"], "1000m");
         assert!(pod["spec"]["affinity"]["nodeAffinity"].to_string().contains("z1"), "{pod}");
         assert_eq!(pod["spec"]["topologySpreadConstraints"][0]["nodeAffinityPolicy"], "Ignore");

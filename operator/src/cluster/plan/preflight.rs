@@ -22,8 +22,8 @@ use super::timers::is_machine_closed;
 use super::{Decision, Problem, Step};
 use crate::cluster::intent::Intent;
 use crate::cluster::objects::names;
-use crate::cluster::observed::PreflightPlace::{AnyMachine, SameMachine};
-use crate::cluster::observed::{ObservedCluster, Pod, Preflight, PreflightPlace, SCHEDULING_SECONDS, Seat};
+use crate::cluster::observed::PreflightScope::{AnyMachine, SameMachine};
+use crate::cluster::observed::{ObservedCluster, Pod, Preflight, PreflightScope, SCHEDULING_SECONDS, Seat};
 
 /// The scheduler has refused a preflight pod if that is still pending after this many seconds.
 const REFUSAL_SECONDS: i64 = 10;
@@ -38,11 +38,11 @@ pub(super) fn check(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> O
     if !pod.ready || !is_due(intent, observed, pod) || has_passed {
         return None;
     }
-    let rejection = |place| observed.rejected_preflights.get(&place);
-    let [same, any] = [SameMachine, AnyMachine].map(|place| find(intent, observed, seat, place));
+    let rejection = |scope| observed.rejected_preflights.get(&scope);
+    let [same, any] = [SameMachine, AnyMachine].map(|scope| find(intent, observed, seat, scope));
     let can_move = observed.machine_of_disk(seat).is_none();
     let may_stay = may_stay(intent, observed, seat);
-    let place = match any.or(same) {
+    let scope = match any.or(same) {
         None if can_move && is_machine_closed(observed, seat) => AnyMachine,
         None if rejection(SameMachine).is_some() => AnyMachine,
         None => SameMachine,
@@ -50,9 +50,9 @@ pub(super) fn check(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> O
         Some(last) if may_stay && is_refused(observed, last) => SameMachine,
         Some(last) => return Some(await_result(intent, observed, pod, last)),
     };
-    let Some(why) = rejection(place) else {
-        let pod = names::preflight(&intent.name, seat, place);
-        return Some(Decision::Act(vec![Step::CreatePreflight { seat: seat.clone(), pod, place }]));
+    let Some(why) = rejection(scope) else {
+        let pod = names::preflight(&intent.name, seat, scope);
+        return Some(Decision::Act(vec![Step::CreatePreflight { seat: seat.clone(), pod, scope }]));
     };
     if may_stay || has_other_machine(observed, pod) {
         return None;
@@ -67,7 +67,7 @@ pub(super) fn check(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> O
 
 /// Whether the scheduler has found no machine that can mount the volume of a node, but another volume may help.
 pub(super) fn finds_no_machine(intent: &Intent, observed: &ObservedCluster, seat: &Seat) -> bool {
-    let refused = |place| find(intent, observed, seat, place).filter(|pod| is_refused(observed, pod));
+    let refused = |scope| find(intent, observed, seat, scope).filter(|pod| is_refused(observed, pod));
     if may_stay(intent, observed, seat) {
         return false;
     }
@@ -123,16 +123,16 @@ fn has_other_machine(observed: &ObservedCluster, pod: &Pod) -> bool {
 }
 
 fn is_current(intent: &Intent, observed: &ObservedCluster, preflight: &Preflight) -> bool {
-    let Preflight { pod, place, .. } = preflight;
+    let Preflight { pod, scope, .. } = preflight;
     let seat = &pod.seat;
     // A taint that ends soon must not make a node count as displaced.
-    let is_place_usable = match place {
+    let is_scope_usable = match scope {
         SameMachine => observed.machine_of(seat).is_none_or(|machine| machine.ready && !machine.cordoned),
         AnyMachine => !observed.is_on_lost_machine(pod),
     };
     intent.pool(&seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
         && pod.pull == intent.pull
-        && is_place_usable
+        && is_scope_usable
         && !(preflight.was_given_up
             && pod.is_overdue(observed.now, intent.update.timeout.saturating_add(FAILURE_SECONDS)))
         && observed.sets.get(seat).is_some_and(|set| set.replicas > 0)
@@ -153,9 +153,9 @@ fn find<'a>(
     intent: &'a Intent,
     observed: &'a ObservedCluster,
     seat: &'a Seat,
-    place: PreflightPlace,
+    scope: PreflightScope,
 ) -> Option<&'a Pod> {
-    Some(&current(intent, observed, seat).find(|preflight| preflight.place == place)?.pod)
+    Some(&current(intent, observed, seat).find(|preflight| preflight.scope == scope)?.pod)
 }
 
 fn is_refused(observed: &ObservedCluster, preflight: &Pod) -> bool {

@@ -9,7 +9,7 @@ use placement::{Move, NodeId};
 use proto::v1::RestoreClusterRequest;
 use units::counted;
 
-use crate::cluster::observed::{Claim, DeclaredVolume, NodeRecord, PreflightPlace, Seat};
+use crate::cluster::observed::{Claim, DeclaredVolume, NodeRecord, PreflightScope, Seat};
 use crate::cluster::update::{FailedChange, GoodTemplate, TemplateNote};
 use crate::dataplane::restore_target;
 
@@ -112,7 +112,7 @@ pub enum Step {
         inputs: Option<String>,
     },
     /// Creates a pod that shows whether the next pod of a node would start.
-    CreatePreflight { seat: Seat, pod: String, place: PreflightPlace },
+    CreatePreflight { seat: Seat, pod: String, scope: PreflightScope },
     DeletePreflight {
         pod: String,
         /// The UID of the pod.

@@ -33,23 +33,23 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The timeout of a request to a node. Calls to the metadata leader are repeated after 3 s.
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Without a request for this long, the metadata leader lets another node compact.
-const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node that is being compacted, and until when no other node can be. Compactions make a node
 /// slower, so a majority of each partition's replicas must not compact together.
 ///
 /// It exists only on the metadata leader. A new leader lets the first node compact that asks.
 #[derive(Debug, Default)]
-pub(crate) struct CompactionTurn(parking_lot::Mutex<Option<(NodeId, Instant)>>);
+pub(crate) struct CompactionLock(parking_lot::Mutex<Option<(NodeId, Instant)>>);
 
-impl CompactionTurn {
-    /// Starts or extends the turn of a node. The error is the node that has the turn.
+impl CompactionLock {
+    /// Takes or extends the lock for a node. The error is the node that holds it.
     fn take(&self, node: NodeId, now: Instant) -> Result<(), NodeId> {
-        let mut turn = self.0.lock();
-        match *turn {
+        let mut lock = self.0.lock();
+        match *lock {
             Some((other, until)) if other != node && now < until => Err(other),
             _ => {
-                *turn = Some((node, now + TURN_TIMEOUT));
+                *lock = Some((node, now + LOCK_TIMEOUT));
                 Ok(())
             }
         }
@@ -63,7 +63,7 @@ impl CompactionTurn {
 pub(crate) struct Compactions {
     pub meta: Arc<MetaLeader>,
     pub node_calls: Arc<NodeCalls>,
-    pub turn: CompactionTurn,
+    pub lock: CompactionLock,
 }
 
 impl Compactions {
@@ -77,14 +77,14 @@ impl Compactions {
             "" => 0,
             name => find_table(&state, name)?.1.table,
         };
-        self.turn.take(node, clock::now()).map_err(|other| {
+        self.lock.take(node, clock::now()).map_err(|other| {
             let name = state.name_of(other);
             failure::rejected(format!("{name} is being compacted: compact one node at a time"))
         })?;
         let range = CompactRangeRequest { table, position: request.position };
         let response = self.node_calls.call(node, &range, CALL_TIMEOUT).await;
         if response.as_ref().is_ok_and(|response| response.position.is_empty()) {
-            self.turn.end();
+            self.lock.end();
         }
         response
     }
@@ -195,16 +195,16 @@ mod tests {
 
     #[test]
     fn one_node_compacts_at_a_time() {
-        let turn = CompactionTurn::default();
+        let lock = CompactionLock::default();
         let now = clock::now();
         let [first, second] = [1, 2].map(|number| NodeId::from_bytes(&[number; 16]).unwrap());
-        assert_eq!(turn.take(first, now), Ok(()));
-        assert_eq!(turn.take(second, now + TURN_TIMEOUT / 2), Err(first));
-        assert_eq!(turn.take(first, now + TURN_TIMEOUT / 2), Ok(()));
-        assert_eq!(turn.take(second, now + TURN_TIMEOUT), Err(first), "the turn was extended");
-        assert_eq!(turn.take(second, now + TURN_TIMEOUT * 2), Ok(()), "the client of the first was stopped");
-        turn.end();
-        assert_eq!(turn.take(first, now + TURN_TIMEOUT * 2), Ok(()));
+        assert_eq!(lock.take(first, now), Ok(()));
+        assert_eq!(lock.take(second, now + LOCK_TIMEOUT / 2), Err(first));
+        assert_eq!(lock.take(first, now + LOCK_TIMEOUT / 2), Ok(()));
+        assert_eq!(lock.take(second, now + LOCK_TIMEOUT), Err(first), "the lock was extended");
+        assert_eq!(lock.take(second, now + LOCK_TIMEOUT * 2), Ok(()), "the client of the first was stopped");
+        lock.end();
+        assert_eq!(lock.take(first, now + LOCK_TIMEOUT * 2), Ok(()));
     }
 
     #[tokio::test]

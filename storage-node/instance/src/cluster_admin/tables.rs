@@ -24,7 +24,7 @@ pub(crate) struct Tables {
     pub meta: Arc<MetaLeader>,
     pub backups: Arc<Backups>,
     /// Locked while a new schema is compiled, which no pool counts.
-    pub schema_turn: tokio::sync::Mutex<()>,
+    pub schema_lock: tokio::sync::Mutex<()>,
 }
 
 impl Tables {
@@ -173,7 +173,7 @@ impl Tables {
     async fn check_values(&self, options: Option<&TableOptions>) -> Result<(), Failure> {
         let values = options.and_then(|options| options.values.as_ref());
         let Some(values) = values.filter(|values| !values.schema.is_empty()) else { return Ok(()) };
-        let _turn = self.schema_turn.lock().await;
+        let _guard = self.schema_lock.lock().await;
         threads::block_in_place(|| Schema::parse(&values.schema).map(drop)).map_err(failure::invalid)
     }
 }

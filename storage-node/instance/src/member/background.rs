@@ -262,13 +262,13 @@ fn store_cluster_version(node: &Node, version: u32) -> bool {
 }
 
 async fn watch_disk(node: Arc<Node>) {
-    let mut turn = 0_u64;
+    let mut round = 0_u64;
     let mut decline = SpaceDecline::default();
     loop {
         if let Err(error) = node.disk.refresh() {
             tracing::warn!(%error, "cannot read the disk usage");
         }
-        if turn.is_multiple_of(15) {
+        if round.is_multiple_of(15) {
             let disk = Arc::clone(&node.disk);
             threads::blocking(move || disk.measure_usage()).await;
         }
@@ -306,7 +306,7 @@ async fn watch_disk(node: Arc<Node>) {
         node.slow.report_suppressed();
         node.access.report_repeated_refusals();
         node.access.end_expired_logins();
-        turn += 1;
+        round += 1;
         wait_for_next_check(&node.disk).await;
     }
 }

@@ -248,8 +248,8 @@ async fn followers_commit_no_more_than_their_leader_has_applied() {
     let shown = Arc::clone(&applied);
     let applied_up_to = Box::new(move || id(shown.load(Ordering::Relaxed)));
     let mut factory = first.peers.factory(PartitionId(1), ReplicaId(1), applied_up_to);
-    let place = ReplicaLocation { node: second.id };
-    let mut network = factory.new_client(2, &place).await;
+    let location = ReplicaLocation { node: second.id };
+    let mut network = factory.new_client(2, &location).await;
 
     let (send, input) = tokio::sync::mpsc::channel(10);
     let input = tokio_stream::wrappers::ReceiverStream::new(input);
@@ -265,7 +265,7 @@ async fn followers_commit_no_more_than_their_leader_has_applied() {
     assert_eq!(*recorder.commit_indexes.lock(), [Some(0), Some(4)]);
 
     applied.store(2, Ordering::Relaxed);
-    let mut heartbeats = factory.new_heartbeat_client(2, &place).await;
+    let mut heartbeats = factory.new_heartbeat_client(2, &location).await;
     self::results(&mut heartbeats, vec![notice]).await;
     assert_eq!(recorder.commit_indexes.lock().last(), Some(&Some(2)));
 }
@@ -420,9 +420,9 @@ async fn heartbeats_and_votes_use_the_control_connection() {
     let second = Node::start(2, &book).await;
     let recorder = Arc::new(Recorder::default());
     second.add_replica(1, 2, recorder.clone());
-    let place = ReplicaLocation { node: second.id };
+    let location = ReplicaLocation { node: second.id };
     let mut factory = first.peers.factory(PartitionId(1), ReplicaId(1), all_applied());
-    let mut network = factory.new_heartbeat_client(2, &place).await;
+    let mut network = factory.new_heartbeat_client(2, &location).await;
     let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..append(5, 0) };
     let answers = results(&mut network, vec![heartbeat]).await;
     assert!(matches!(answers[..], [Ok(Ok(Some(id)))] if id.index() == 4), "{answers:?}");

@@ -64,9 +64,9 @@ pub(crate) async fn group_of_three(book: &Arc<TestAddressBook>) -> (Vec<Node>, V
         replicas.push(Replica::start(&node, number, MemoryLog::default(), VoteGuard::none()).await);
         nodes.push(node);
     }
-    let places: BTreeMap<u64, ReplicaLocation> =
+    let locations: BTreeMap<u64, ReplicaLocation> =
         (1..=3).map(|number| (number, ReplicaLocation { node: node_id(number) })).collect();
-    replicas[0].raft.initialize(places).await.unwrap();
+    replicas[0].raft.initialize(locations).await.unwrap();
     let leader = leader_of(&replicas[1]).await;
     for replica in &replicas {
         // The membership, and the first entry of the leader's term.

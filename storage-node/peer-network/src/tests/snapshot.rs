@@ -96,8 +96,8 @@ async fn a_snapshot_can_be_rejected_or_cancelled() {
     let sender = Node::start(1, &book).await;
     let receiver = Node::start(2, &book).await;
     let mut factory = sender.peers.factory(PartitionId(1), ReplicaId(1), all_applied());
-    let place = ReplicaLocation { node: node_id(2) };
-    let mut network = factory.new_snapshot_client(2, &place).await;
+    let location = ReplicaLocation { node: node_id(2) };
+    let mut network = factory.new_snapshot_client(2, &location).await;
     let commands = (0..1000).map(|number| Bytes::from(format!("{number}"))).collect();
     let files = SnapshotFiles::Lazy(Arc::new(Commands(commands)));
     let snapshot = || Snapshot { meta: SnapshotMeta::default(), snapshot: files.clone() };

@@ -82,7 +82,7 @@ impl Leadership {
     /// How long a request waits for a quorum. It is longer while a lack of processor time can explain the delay.
     pub(super) fn quorum_timeout(&self) -> Duration {
         let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-        let is_slow = membership.nodes().any(|(_, place)| self.liveness.is_slow(place.node));
+        let is_slow = membership.nodes().any(|(_, location)| self.liveness.is_slow(location.node));
         let timeout = self.lease_duration * QUORUM_TIMEOUT_FACTOR;
         if is_slow { timeout.max(STARVED_TIMEOUT) } else { timeout }
     }
@@ -119,9 +119,9 @@ impl Leadership {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         match metrics.current_leader.filter(|leader| *leader != self.replica.0) {
-            Some(leader) => {
-                GroupError::NotLeader(metrics.membership_config.get_node(&leader).map(|place| place.node))
-            }
+            Some(leader) => GroupError::NotLeader(
+                metrics.membership_config.get_node(&leader).map(|location| location.node),
+            ),
             None => GroupError::Unavailable,
         }
     }

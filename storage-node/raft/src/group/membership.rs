@@ -100,8 +100,8 @@ impl Group {
             followers
                 .filter(|(replica, _)| **replica != self.replica.0 && voters.contains(replica))
                 .filter(|(replica, _)| {
-                    let place = metrics.membership_config.get_node(replica);
-                    place.is_some_and(|place| !excluded.contains(&place.node))
+                    let location = metrics.membership_config.get_node(replica);
+                    location.is_some_and(|location| !excluded.contains(&location.node))
                 })
                 // With a fixed order, two damaged replicas would pass the leadership back and forth.
                 .max_by_key(|(_, matched)| (matched.map(|id| id.index()), random::next_u64()))
@@ -117,7 +117,7 @@ impl Group {
 fn membership_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> GroupError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            GroupError::NotLeader(forward.leader_node.map(|place| place.node))
+            GroupError::NotLeader(forward.leader_node.map(|location| location.node))
         }
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
             GroupError::Unknown("the leader changed")

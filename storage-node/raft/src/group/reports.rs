@@ -85,8 +85,8 @@ impl Group {
         for (replica, matched) in followers.filter(|(replica, _)| **replica != self.replica.0) {
             let first = matched.map_or(0, |id| id.index() + 1);
             missing.any = missing.any.min(first);
-            let place = metrics.membership_config.get_node(replica);
-            if place.is_some_and(|place| self.peers.is_responsive(place.node)) {
+            let location = metrics.membership_config.get_node(replica);
+            if location.is_some_and(|location| self.peers.is_responsive(location.node)) {
                 missing.responsive = missing.responsive.min(first);
             }
         }
@@ -137,9 +137,9 @@ impl Group {
         let last = count(metrics.last_log_index);
         let followers = metrics.replication.iter().flatten().filter(|_| leads);
         for (replica, matched) in followers.filter(|(replica, _)| **replica != self.replica.0) {
-            if let Some(place) = metrics.membership_config.get_node(replica) {
+            if let Some(location) = metrics.membership_config.get_node(replica) {
                 let behind = last.saturating_sub(count(matched.map(index)));
-                lag.followers.add((self.group, place.node), behind);
+                lag.followers.add((self.group, location.node), behind);
             }
         }
     }

@@ -78,8 +78,9 @@ impl Group {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = &metrics.membership_config;
-        let answers =
-            |replica| membership.get_node(replica).is_some_and(|place| self.peers.is_responsive(place.node));
+        let answers = |replica| {
+            membership.get_node(replica).is_some_and(|location| self.peers.is_responsive(location.node))
+        };
         let mut followers = metrics.replication.iter().flatten();
         membership.membership().non_write_voter_ids().next().is_some()
             || followers

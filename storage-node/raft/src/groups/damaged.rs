@@ -260,9 +260,9 @@ impl Groups {
 
     /// What a stopped replica owns. The state may be ahead of what it has published, but may be unreadable.
     fn last_descriptor(&self, stopped: &StoppedReplica) -> Result<Option<Descriptor>, GroupsError> {
-        let Some(born) = ReplicaOrigin::of(&stopped.record)?.descriptor() else { return Ok(None) };
+        let Some(initial) = ReplicaOrigin::of(&stopped.record)?.descriptor() else { return Ok(None) };
         match descriptor_in(stopped.record.group, &*self.parts.engine) {
-            Ok(stored) => Ok(stored.or(stopped.published).or(Some(born))),
+            Ok(stored) => Ok(stored.or(stopped.published).or(Some(initial))),
             Err(error) => Ok(Some(stopped.published.ok_or(error)?)),
         }
     }

@@ -84,9 +84,9 @@ impl Groups {
         threads::blocking(move || -> Result<(), StateError> {
             let mut changes = Changes::default();
             match made.bootstrap {
-                Bootstrap::Partition(born) => {
+                Bootstrap::Partition(initial) => {
                     // The last descriptor is on record, unless the replica never applied anything.
-                    let owned = descriptor_in(group, &*engine)?.unwrap_or(born);
+                    let owned = descriptor_in(group, &*engine)?.unwrap_or(initial);
                     erase_buckets(&owned, &others, &mut changes);
                 }
                 Bootstrap::Meta => changes.delete_range(keys::meta_records()),

@@ -61,14 +61,14 @@ impl SplitChildren {
     }
 
     /// Registers a partition that is about to be written.
-    pub(crate) fn register(&self, seeded: &SplitChild) {
-        self.waiting.lock().insert(seeded.group, seeded.descriptor);
+    pub(crate) fn register(&self, child: &SplitChild) {
+        self.waiting.lock().insert(child.group, child.descriptor);
     }
 
     /// Has the replica created. The partition's state is written.
-    pub(crate) fn create_replica(&self, seeded: SplitChild) {
+    pub(crate) fn create_replica(&self, child: SplitChild) {
         // If the node is shutting down, its next start finds the partition.
-        let _ = self.to_adopt.send(seeded);
+        let _ = self.to_adopt.send(child);
     }
 
     /// The partitions that wait for their replica.
@@ -115,14 +115,14 @@ impl Drop for CreationGuard<'_> {
 
 /// Creates replicas of partitions that are split off, until the groups are dropped.
 pub(super) async fn run(groups: Weak<Groups>, mut to_adopt: mpsc::UnboundedReceiver<SplitChild>) {
-    let mut under_way = JoinSet::new();
+    let mut creations = JoinSet::new();
     loop {
         tokio::select! {
-            seeded = to_adopt.recv() => {
-                let (Some(seeded), Some(groups)) = (seeded, groups.upgrade()) else { return };
-                under_way.spawn(fatal::stop_on_panic(async move {
-                    let group = seeded.group;
-                    while let Err(error) = groups.create_child(seeded.clone()).await {
+            child = to_adopt.recv() => {
+                let (Some(child), Some(groups)) = (child, groups.upgrade()) else { return };
+                creations.spawn(fatal::stop_on_panic(async move {
+                    let group = child.group;
+                    while let Err(error) = groups.create_child(child.clone()).await {
                         if !error.is_damage() {
                             fatal::stop(
                                 "cannot create the replica of a partition that was split off",
@@ -133,15 +133,15 @@ pub(super) async fn run(groups: Weak<Groups>, mut to_adopt: mpsc::UnboundedRecei
                     }
                 }));
             }
-            Some(_) = under_way.join_next() => {}
+            Some(_) = creations.join_next() => {}
         }
     }
 }
 
 impl Groups {
     /// Creates the replica of a partition that was split off from one of this node's partitions.
-    async fn create_child(&self, seeded: SplitChild) -> Result<(), GroupsError> {
-        let SplitChild { group, origin, descriptor } = seeded;
+    async fn create_child(&self, child: SplitChild) -> Result<(), GroupsError> {
+        let SplitChild { group, origin, descriptor } = child;
         let revision = Revision(origin.map_revision);
         let parent = self.get(PartitionId(origin.parent));
         let leads = parent.as_ref().is_some_and(|parent| parent.is_leader());
@@ -166,9 +166,9 @@ impl Groups {
     pub(super) fn find_children_without_replica(&self) -> Result<Vec<SplitChild>, GroupsError> {
         let mut left = Vec::new();
         for group in self.groups_without_replica()? {
-            if let Some(seeded) = split_child_in(group, &*self.parts.engine)? {
-                self.split_children.register(&seeded);
-                left.push(seeded);
+            if let Some(child) = split_child_in(group, &*self.parts.engine)? {
+                self.split_children.register(&child);
+                left.push(child);
             }
         }
         Ok(left)
@@ -243,12 +243,12 @@ impl Groups {
         group: PartitionId,
         record: &ReplicaRecord,
     ) -> Result<bool, GroupsError> {
-        let Some(born) = ReplicaOrigin::of(record)?.descriptor() else { return Ok(false) };
+        let Some(initial) = ReplicaOrigin::of(record)?.descriptor() else { return Ok(false) };
         // The buckets of a partition that was never split or merged have had no other owner.
-        if born.epoch == Epoch(1) {
+        if initial.epoch == Epoch(1) {
             return Ok(false);
         }
-        Ok(!self.overlapping(group, &born)?.is_empty())
+        Ok(!self.overlapping(group, &initial)?.is_empty())
     }
 
     /// The descriptors of the other partitions on this node that own some of these buckets.
@@ -282,8 +282,8 @@ impl Groups {
             if record.group == group || record.state.needs_copy() {
                 continue;
             }
-            let Some(born) = ReplicaOrigin::of(&record)?.descriptor() else { continue };
-            let now = descriptor_in(record.group, &*self.parts.engine)?.unwrap_or(born);
+            let Some(initial) = ReplicaOrigin::of(&record)?.descriptor() else { continue };
+            let now = descriptor_in(record.group, &*self.parts.engine)?.unwrap_or(initial);
             owned.insert(record.group, now);
         }
         drop(waiting);

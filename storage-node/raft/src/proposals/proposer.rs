@@ -162,7 +162,7 @@ impl Proposer {
     fn check_disks(&self, proposals: &mut [QueuedProposal]) {
         let nodes = || {
             let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-            membership.nodes().map(|(_, place)| place.node).collect()
+            membership.nodes().map(|(_, location)| location.node).collect()
         };
         let Some((level, node)) = self.peers.fullest_disk(nodes) else { return };
         for queued in proposals {
@@ -225,7 +225,7 @@ impl Proposer {
         let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
         let nodes = membership.voter_ids().filter_map(|voter| membership.get_node(&voter));
         let mut others: Vec<Duration> =
-            nodes.filter_map(|place| self.peers.liveness().round_trip(place.node)).collect();
+            nodes.filter_map(|location| self.peers.liveness().round_trip(location.node)).collect();
         others.sort_unstable();
         others.into_iter().take(membership.voter_ids().count() / 2).next_back().unwrap_or_default()
     }

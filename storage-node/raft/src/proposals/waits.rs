@@ -28,8 +28,8 @@ impl Proposals {
         }
         let queue = self.queue.lock();
         let taken = pending.saturating_sub(queue.commands.len());
-        let queued = queue.commands.len().saturating_sub(queue.turns.prefetching.len());
-        let memory = (!queue.turns.awaiting_memory.is_empty()).then_some(WaitCause::Evaluations);
+        let queued = queue.commands.len().saturating_sub(queue.fair_order.prefetching.len());
+        let memory = (!queue.fair_order.awaiting_memory.is_empty()).then_some(WaitCause::Evaluations);
         drop(queue);
         let activity = *self.activity.lock();
         match activity.or(memory) {

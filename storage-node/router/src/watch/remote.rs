@@ -95,7 +95,7 @@ impl RemoteWatch {
             let started = clock::now();
             let mut awaits_items = items_from.is_some();
             let mut delay = Duration::ZERO;
-            while let Ok(place) = send.reserve().await {
+            while let Ok(permit) = send.reserve().await {
                 window.force_resize(0);
                 let mut response = match responses.message().await {
                     Ok(Some(response)) if memory.grow_to(buffered_bytes(&response)).is_ok() => response,
@@ -115,7 +115,7 @@ impl RemoteWatch {
                 response.events.shrink_to_fit();
                 awaits_items &= !response.items_sent;
                 let is_done = response.events.is_empty() || started.elapsed() > LARGE_STREAM_LIFETIME;
-                place.send(response);
+                permit.send(response);
                 signal.raise(partition);
                 if memory.is_large() && is_done && !awaits_items {
                     break;

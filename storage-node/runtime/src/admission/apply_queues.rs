@@ -27,12 +27,12 @@ enum Queue {
 }
 
 /// What a group holds until it has written its changes.
-pub struct ApplyTurn<'a> {
+pub struct ApplyGuard<'a> {
     load: &'a Load,
     held: Option<(Queue, MutexGuard<'a, ()>)>,
 }
 
-impl<'a> ApplyTurn<'a> {
+impl<'a> ApplyGuard<'a> {
     pub fn new(load: &'a Load) -> Self {
         Self { load, held: None }
     }
@@ -84,7 +84,7 @@ mod tests {
     #[tokio::test]
     async fn a_small_entry_does_not_wait_for_the_queue_of_large_ones() {
         let load = Load::default();
-        let [mut first, mut second, mut small] = std::array::from_fn(|_| ApplyTurn::new(&load));
+        let [mut first, mut second, mut small] = std::array::from_fn(|_| ApplyGuard::new(&load));
         first.acquire(true, false).await;
         second.acquire(false, true).await;
         assert!(small.acquire(false, true).now_or_never().is_none());

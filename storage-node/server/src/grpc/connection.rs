@@ -25,12 +25,12 @@ use crate::connection_memory::{ConnectionMemory, MemoryReservation};
 use crate::connections::{ClientConnection, Connections};
 
 /// After this many bytes, a connection lets its calls run, and counts the data that they have not read.
-const TURN_BYTES: usize = 64 << 10;
+const SLICE_BYTES: usize = 64 << 10;
 /// It also lets them run after this many new ones, without those that an overloaded node has rejected.
 /// Ten bytes can open a call, which takes kilobytes even if it is refused.
-const TURN_CALLS: usize = 32;
+const SLICE_CALLS: usize = 32;
 /// The same if the client has not authenticated, or memory is scarce. So its calls stay near its allowance.
-const CAUTIOUS_TURN_CALLS: usize = 4;
+const CAUTIOUS_SLICE_CALLS: usize = 4;
 /// After an overloaded node has rejected a call, the next ones are read after this time. They then share the
 /// system calls.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
@@ -93,14 +93,14 @@ pub(crate) struct AdmittedStream {
     reads_before_login: usize,
     all: Arc<Connections>,
     frames: Frames,
-    turn: Turn,
+    slice: TimeSlice,
     tables: MemoryReservation,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
 /// What a connection has done since it last let its calls run.
 #[derive(Default)]
-struct Turn {
+struct TimeSlice {
     bytes: usize,
     calls: usize,
     has_sent: bool,
@@ -219,7 +219,7 @@ pub(crate) fn limit_connections(
                     reads_before_login: 0,
                     all,
                     frames,
-                    turn: Turn::default(),
+                    slice: TimeSlice::default(),
                     tables,
                     pause: None,
                 })
@@ -230,13 +230,13 @@ pub(crate) fn limit_connections(
 }
 
 impl AdmittedStream {
-    fn poll_next_turn(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_next_slice(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let tables = self.connection.memory.reservations() * TABLE_BYTES;
-        if self.turn.calls > 0 && tables > self.tables.bytes() {
+        if self.slice.calls > 0 && tables > self.tables.bytes() {
             self.tables = self.connection.memory.reserve_anyway(tables);
         }
         // Responses would pile up for a client that reads none. The next write wakes this task.
-        if self.turn.is_blocked {
+        if self.slice.is_blocked {
             return Poll::Pending;
         }
         // The library reads before it passes on each call. It would open calls faster than they are counted.
@@ -247,20 +247,20 @@ impl AdmittedStream {
         // A client without a user gets no memory from a busy node, so further data would fail a valid call.
         ready!(self.connection.poll_logins(context));
         let end = || tokio::spawn(async {});
-        let ended = ready!(Pin::new(self.turn.end.get_or_insert_with(end)).poll(context));
-        if self.turn.bytes >= TURN_BYTES {
+        let ended = ready!(Pin::new(self.slice.end.get_or_insert_with(end)).poll(context));
+        if self.slice.bytes >= SLICE_BYTES {
             self.connection.count_unread();
         }
-        self.turn = Turn { bytes: self.turn.bytes % TURN_BYTES, ..Turn::default() };
+        self.slice = TimeSlice { bytes: self.slice.bytes % SLICE_BYTES, ..TimeSlice::default() };
         Poll::Ready(Ok(ended?))
     }
 
     fn record_write<T>(&mut self, context: &Context<'_>, written: Poll<T>) -> Poll<T> {
-        if self.turn.is_blocked && written.is_ready() {
+        if self.slice.is_blocked && written.is_ready() {
             context.waker().wake_by_ref();
         }
-        self.turn.has_sent |= written.is_ready();
-        self.turn.is_blocked = !self.turn.has_sent;
+        self.slice.has_sent |= written.is_ready();
+        self.slice.is_blocked = !self.slice.has_sent;
         written
     }
 }
@@ -275,13 +275,13 @@ impl AsyncRead for AdmittedStream {
         let client = this.connection.memory.client();
         let needs_login = client.is_unauthenticated();
         let is_cautious = needs_login || this.all.spare_bytes(client) < MAX_READ_CALL_BYTES;
-        let max_calls = if is_cautious { CAUTIOUS_TURN_CALLS } else { TURN_CALLS };
+        let max_calls = if is_cautious { CAUTIOUS_SLICE_CALLS } else { SLICE_CALLS };
         // A node that rejects more slowly than calls arrive would read each of them after its deadline.
         let rejections = this.connection.rejections.swap(0, Ordering::Relaxed);
-        this.turn.calls = this.turn.calls.saturating_sub(rejections);
+        this.slice.calls = this.slice.calls.saturating_sub(rejections);
         this.has_rejected |= rejections > 0;
-        if this.turn.bytes >= TURN_BYTES || this.turn.calls >= max_calls {
-            ready!(this.poll_next_turn(context))?;
+        if this.slice.bytes >= SLICE_BYTES || this.slice.calls >= max_calls {
+            ready!(this.poll_next_slice(context))?;
         }
         if let Some(pause) = &mut this.pause {
             ready!(pause.as_mut().poll(context));
@@ -303,9 +303,9 @@ impl AsyncRead for AdmittedStream {
             this.pause = Some(Box::pin(tokio::time::sleep(PAUSE_BEFORE_LOGIN * this.all.open() as u32)));
         }
         let read = into.filled().get(before..).unwrap_or_default();
-        this.turn.bytes += read.len();
+        this.slice.bytes += read.len();
         if let calls @ 1.. = this.frames.count_calls(read) {
-            this.turn.calls += calls;
+            this.slice.calls += calls;
             this.connection.has_unaccepted_calls.store(true, Ordering::Relaxed);
         }
         Poll::Ready(Ok(()))

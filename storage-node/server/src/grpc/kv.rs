@@ -28,7 +28,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 
-use super::pipeline::{CountedMessage, Pipeline, running_bytes, value_count};
+use super::pipeline::{CountedMessage, OperationPipeline, running_bytes, value_count};
 use super::requests::{Requests, decode};
 use super::validation::{check_operation, check_scan};
 use super::{MAX_MESSAGE_BYTES, PREFIX_BYTES, no_memory, status};
@@ -194,7 +194,7 @@ impl KvCall {
                 () = rotation => {}
             }
         });
-        Ok(respond(Pipeline::new(requests.boxed(), start).map_ok(move |response| {
+        Ok(respond(OperationPipeline::new(requests.boxed(), start).map_ok(move |response| {
             let message = encode(&response);
             memory.connection().reserve_anyway(FRAME_BYTES + message.len()).attach_to(message)
         })))

@@ -60,7 +60,7 @@ impl<T> From<T> for CountedMessage<T> {
 }
 
 /// One stream of operations.
-pub(crate) struct Pipeline<I, B> {
+pub(crate) struct OperationPipeline<I, B> {
     input: Option<I>,
     begin: B,
     arrived: VecDeque<Operation>,
@@ -117,7 +117,7 @@ struct KeyUse {
     writers: usize,
 }
 
-impl<I, B, F> Pipeline<I, B>
+impl<I, B, F> OperationPipeline<I, B>
 where
     I: Stream<Item = Result<CountedMessage<StreamRequest>, Status>> + Unpin,
     B: FnMut(OperationKind) -> F + Unpin,
@@ -312,7 +312,7 @@ where
     }
 }
 
-impl<I, B, F> Stream for Pipeline<I, B>
+impl<I, B, F> Stream for OperationPipeline<I, B>
 where
     I: Stream<Item = Result<CountedMessage<StreamRequest>, Status>> + Unpin,
     B: FnMut(OperationKind) -> F + Unpin,
@@ -416,7 +416,7 @@ mod tests {
             sender.send((kind, respond)).unwrap();
             Box::pin(async move { CountedMessage::from(result.await.unwrap()) })
         };
-        (started, Pipeline::new(stream::iter(vec![Ok(StreamRequest { operations }.into())]), start))
+        (started, OperationPipeline::new(stream::iter(vec![Ok(StreamRequest { operations }.into())]), start))
     }
 
     fn numbered(number: i32) -> OperationResult {
@@ -470,7 +470,7 @@ mod tests {
             let messages = messages.map(|operations| Ok(StreamRequest { operations }.into()));
             let mut first = Some(OperationResult::from(failure.clone()));
             let start = move |_| std::future::ready(first.take().unwrap_or_else(|| value(1)).into());
-            let responses = Pipeline::new(stream::iter(messages), start);
+            let responses = OperationPipeline::new(stream::iter(messages), start);
             let results = responses.map(|response| response.unwrap().results).concat().await;
             let refused = || OperationResult::from(failure::earlier_request_failed());
             assert_eq!(results, [failure.into(), refused(), value(1), refused(), value(1)]);
@@ -503,7 +503,7 @@ mod tests {
         let mut sizes = [900 << 10, 1, 3_500 << 10, 1].into_iter();
         let start = move |_| std::future::ready(value(sizes.next().unwrap()).into());
         let requests = stream::iter([Ok(StreamRequest { operations: vec![get("a"); 4] }.into())]);
-        let counts = Pipeline::new(requests, start).map(|response| response.unwrap().results.len());
+        let counts = OperationPipeline::new(requests, start).map(|response| response.unwrap().results.len());
         assert_eq!(counts.collect::<Vec<_>>().await, [2, 1, 1]);
     }
 
@@ -516,7 +516,7 @@ mod tests {
             count.set(count.get() + 1);
             std::future::ready(value(1 << 20).into()).boxed()
         };
-        let mut responses = Pipeline::new(stream::iter(many), start);
+        let mut responses = OperationPipeline::new(stream::iter(many), start);
         let first = responses.next().await.unwrap().unwrap().results.len();
         assert_eq!(first, 1);
         assert!(started.get() <= 1 + (MAX_WAITING_BYTES >> 20), "{}", started.get());

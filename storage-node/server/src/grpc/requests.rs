@@ -51,7 +51,7 @@ const HEAD_BYTES: usize = PREFIX_BYTES + 256;
 pub(crate) struct CallFlow(pub h2::FlowControl);
 
 /// The turn of a large message.
-enum Turn {
+enum TurnState {
     Unknown,
     /// A task waits, because a stream is not polled while its client reads no responses.
     Waiting(RemoteHandle<Option<RequestTurn>>),
@@ -83,7 +83,7 @@ pub(crate) struct Requests {
     timeout: Option<Pin<Box<Sleep>>>,
     /// The operations of the caller, and the number of messages around the one whose first field is the table.
     turns: Option<(Operations, usize)>,
-    turn: Turn,
+    turn: TurnState,
     has_waiting_request: Arc<Notify>,
     /// While it is set, the data comes from it.
     decompression: Option<Box<Decompression>>,
@@ -178,7 +178,7 @@ impl Requests {
             memory: memory(),
             timeout: None,
             turns: None,
-            turn: Turn::Unknown,
+            turn: TurnState::Unknown,
             has_waiting_request: Arc::clone(&connection.has_waiting_request),
             decompression: None,
         }
@@ -228,7 +228,7 @@ impl Requests {
 
     /// Waits until the table of the current message may have this many more bytes.
     fn poll_turn(&mut self, context: &mut Context<'_>, bytes: usize) -> Poll<()> {
-        if let (Turn::Unknown, Some((operations, depth))) = (&self.turn, &self.turns) {
+        if let (TurnState::Unknown, Some((operations, depth))) = (&self.turn, &self.turns) {
             let table =
                 first_text(self.message.get(PREFIX_BYTES..).unwrap_or_default(), *depth).unwrap_or_default();
             // Without the right, the message takes no turn. Only the router knows all its tables, and rejects it.
@@ -236,17 +236,17 @@ impl Requests {
             let mut waiting = waiting.unwrap_or_else(|_| std::future::ready(None).boxed());
             self.turn = if let Some(turn) = (&mut waiting).now_or_never() {
                 self.memory.turn = turn;
-                Turn::Granted
+                TurnState::Granted
             } else {
                 self.has_waiting_request.notify_one();
                 let (task, turn) = waiting.remote_handle();
                 tokio::spawn(task);
-                Turn::Waiting(turn)
+                TurnState::Waiting(turn)
             };
         }
-        if let Turn::Waiting(task) = &mut self.turn {
+        if let TurnState::Waiting(task) = &mut self.turn {
             self.memory.turn = ready!(task.poll_unpin(context));
-            self.turn = Turn::Granted;
+            self.turn = TurnState::Granted;
         }
         Poll::Ready(())
     }
@@ -259,7 +259,7 @@ impl Requests {
     /// Takes the complete message. None: it is compressed, and will be read again.
     fn take_message(&mut self) -> Result<Option<(Bytes, MemoryReservation)>, Status> {
         self.timeout = None;
-        self.turn = Turn::Unknown;
+        self.turn = TurnState::Unknown;
         let empty = self.memory.connection().empty_reservation();
         let message = std::mem::take(&mut self.message);
         let mut memory = std::mem::replace(&mut self.memory, empty);

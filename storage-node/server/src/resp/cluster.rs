@@ -138,10 +138,10 @@ fn slot_ranges(member: &Member) -> Result<Vec<SlotRange>, Failure> {
     for partition in partitions {
         let first = u32::from(partition.buckets.first.0) * width;
         let last = (u32::from(partition.buckets.last.0) + 1) * width - 1;
-        let place = owner_of(member, partition.id);
+        let owner = owner_of(member, partition.id);
         match ranges.last_mut() {
-            Some(range) if range.owner == place && range.last + 1 == first => range.last = last,
-            _ => ranges.push(SlotRange { first, last, owner: place }),
+            Some(range) if range.owner == owner && range.last + 1 == first => range.last = last,
+            _ => ranges.push(SlotRange { first, last, owner }),
         }
     }
     Ok(ranges)

@@ -137,8 +137,8 @@ impl Session {
     ) -> Result<(), ConnectionError> {
         let found = words.first().and_then(command_table::find);
         self.record_command(found);
-        let verb = found.and_then(CommandEntry::on_connection);
-        if found.is_some() && !verb.is_some_and(ConnectionCommand::is_allowed_without_access) {
+        let connection_command = found.and_then(CommandEntry::on_connection);
+        if found.is_some() && !connection_command.is_some_and(ConnectionCommand::is_allowed_without_access) {
             if let Err(error) = self.check_access() {
                 return self.refuse(error, out).await;
             }
@@ -159,10 +159,10 @@ impl Session {
             (None, _) => self.reject(unknown_command(&words).into()),
             (Some(found), Some(error)) => server_commands::help(&found.spec(), &words)
                 .filter(|_| self.queue.is_none())
-                .unwrap_or_else(|| self.reject_arity(verb, error.into())),
+                .unwrap_or_else(|| self.reject_arity(connection_command, error.into())),
             (Some(found), None)
                 if self.is_limited_to_subscriptions()
-                    && !verb.is_some_and(ConnectionCommand::is_allowed_with_subscriptions) =>
+                    && !connection_command.is_some_and(ConnectionCommand::is_allowed_with_subscriptions) =>
             {
                 let name = found.spec().name;
                 Reply::err(format!(
@@ -171,7 +171,8 @@ impl Session {
                 ))
             }
             (Some(found), None)
-                if self.queue.is_some() && !verb.is_some_and(ConnectionCommand::is_never_queued) =>
+                if self.queue.is_some()
+                    && !connection_command.is_some_and(ConnectionCommand::is_never_queued) =>
             {
                 match self.enqueue(found, &words) {
                     Ok(reply) => reply,
@@ -224,8 +225,8 @@ impl Session {
 
     /// Rejects a command with a wrong number of arguments. An EXEC also aborts its transaction, as
     /// in Redis.
-    fn reject_arity(&mut self, verb: Option<ConnectionCommand>, error: Reply) -> Reply {
-        match (verb, &error) {
+    fn reject_arity(&mut self, connection_command: Option<ConnectionCommand>, error: Reply) -> Reply {
+        match (connection_command, &error) {
             (Some(ConnectionCommand::Exec), Reply::Error(message)) => {
                 self.queue = None;
                 self.registration.client.state.lock().queued = None;
@@ -252,13 +253,13 @@ impl Session {
     async fn run_on_connection(
         &mut self,
         name: &'static str,
-        verb: ConnectionCommand,
+        connection_command: ConnectionCommand,
         words: &[Bytes],
     ) -> Result<Option<Reply>, Box<Failure>> {
         let began = clock::now();
         let mut retries = Retries::new(COMMAND_TIMEOUT);
         let reply = loop {
-            let error = match self.execute_connection_command(verb, words).await {
+            let error = match self.execute_connection_command(connection_command, words).await {
                 Ok(reply) => break reply,
                 Err(error) => error,
             };
@@ -266,21 +267,27 @@ impl Session {
                 break Some(error.into_reply()?);
             }
         };
-        self.record_reply(name, verb, words, began.elapsed(), reply.as_ref().unwrap_or(&Reply::OK));
+        self.record_reply(
+            name,
+            connection_command,
+            words,
+            began.elapsed(),
+            reply.as_ref().unwrap_or(&Reply::OK),
+        );
         Ok(reply)
     }
 
     /// One attempt. After a transient error, the session must be unchanged.
     async fn execute_connection_command(
         &mut self,
-        verb: ConnectionCommand,
+        connection_command: ConnectionCommand,
         words: &[Bytes],
     ) -> Result<Option<Reply>, CommandError> {
         let server = &self.server;
-        if verb.is_report() {
+        if connection_command.is_report() {
             server.operations.node().pacer.wait_for_turn().await;
         }
-        let reply = match verb {
+        let reply = match connection_command {
             ConnectionCommand::Ping if self.is_limited_to_subscriptions() => {
                 server_commands::ping(words)?;
                 Reply::Array(vec![

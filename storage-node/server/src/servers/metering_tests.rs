@@ -24,7 +24,7 @@ use state_machine::partition::execution::GROWTH_ALLOWANCE_BYTES;
 use self::cluster::{Cluster, Memory, NODES, PARTITIONS};
 use self::connection::{Connection, Observation, Reading, Request};
 use self::uses::{Subject, Use, Width};
-use self::writes::{FOREIGN, OWN, Pipeline};
+use self::writes::{FOREIGN, OWN, RedisPipeline};
 
 /// The connections that have the same use, on all nodes together.
 const CONNECTIONS: usize = 8;
@@ -68,7 +68,7 @@ fn the_gauges_count_what_a_wide_use_holds() {
 fn no_long_lived_use_observes_keys_that_its_user_may_not_read() {
     let cluster = Cluster::start();
     cluster.write(&writes::small(OWN));
-    let observe = |writes: &[Pipeline]| {
+    let observe = |writes: &[RedisPipeline]| {
         let uses = uses::probes(&cluster.token());
         let connections: Vec<_> = (0..NODES)
             .flat_map(|node| uses.iter().map(move |usage| (node, usage)))
@@ -87,7 +87,7 @@ fn no_long_lived_use_observes_keys_that_its_user_may_not_read() {
         "no use has got an event"
     );
     let with_all_writes = observe(&[writes::small(FOREIGN), writes::small(OWN), writes::small(FOREIGN)]);
-    let without_writes = observe(&[Pipeline::default()]);
+    let without_writes = observe(&[RedisPipeline::default()]);
     let with_foreign_writes = observe(&[writes::small(FOREIGN)]);
     let alone = with_own_writes.iter().chain(&without_writes);
     let beside = with_all_writes.iter().chain(&with_foreign_writes);
@@ -157,7 +157,7 @@ fn check_uses(width: Width) {
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
-fn measure(cluster: &Cluster, usage: &Use, reading: Reading, writes: &Pipeline) -> Outcome {
+fn measure(cluster: &Cluster, usage: &Use, reading: Reading, writes: &RedisPipeline) -> Outcome {
     cluster.wait_until_quiet();
     let before = cluster.memory();
     let connections: Vec<_> =

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::command::{Command, CommandError};
 use super::line::{Event, Line, LineError, LineReader};
-use super::pipeline::{PendingCommand, Pipeline, Response, SHORT_RESPONSE_BYTES};
+use super::pipeline::{CommandPipeline, PendingCommand, Response, SHORT_RESPONSE_BYTES};
 use super::response::{self, Code};
 use super::store::Store;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation};
@@ -61,7 +61,7 @@ pub(crate) struct Connection<S, T> {
     input: ReadHalf<T>,
     output: WriteHalf<T>,
     reader: LineReader,
-    pipeline: Pipeline<S>,
+    pipeline: CommandPipeline<S>,
     /// Received bytes, parsed up to `parsed`.
     input_buffer: Vec<u8>,
     parsed: usize,
@@ -107,7 +107,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
             must_flush: false,
             input_memory: held.empty_reservation(),
             output_memory: held.empty_reservation(),
-            pipeline: Pipeline::new(store, held),
+            pipeline: CommandPipeline::new(store, held),
             closing: false,
             final_response: None,
             last_activity: clock::now(),

@@ -79,8 +79,8 @@ struct ByteReader<I>(I);
 impl<I: Iterator<Item = u8>> Read for ByteReader<I> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut count = 0;
-        for (place, byte) in buffer.iter_mut().zip(&mut self.0) {
-            *place = byte;
+        for (target, byte) in buffer.iter_mut().zip(&mut self.0) {
+            *target = byte;
             count += 1;
         }
         Ok(count)

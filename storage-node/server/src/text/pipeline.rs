@@ -46,7 +46,7 @@ const INITIAL_RESPONSE_ESTIMATE: usize = TARGET_RESPONSE_BYTES;
 pub(crate) const SHORT_RESPONSE_BYTES: usize = 8 << 10;
 
 /// The running commands of a connection.
-pub(crate) struct Pipeline<S> {
+pub(crate) struct CommandPipeline<S> {
     store: S,
     held: ConnectionMemory,
     running: FuturesOrdered<BoxFuture<'static, FinishedCommand>>,
@@ -92,7 +92,7 @@ pub(crate) struct Response {
     reservation: MemoryReservation,
 }
 
-impl<S: Store> Pipeline<S> {
+impl<S: Store> CommandPipeline<S> {
     /// Creates a pipeline without commands.
     pub(crate) fn new(store: S, held: ConnectionMemory) -> Self {
         Self {

@@ -37,7 +37,7 @@ impl Definition {
         }
         let path = Path::parse(&settings.path)
             .map_err(|error| format!("the path {:?} of index {name} is not valid: {error}", settings.path))?;
-        let from_end = |step: &Step| matches!(step, Step::Element(place) if *place < 0);
+        let from_end = |step: &Step| matches!(step, Step::Element(position) if *position < 0);
         if path.steps().iter().any(from_end) {
             return Err(format!(
                 "the path of index {name} counts from the end of an array, which indexes do not support"

@@ -173,17 +173,17 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_seq<S: SeqAccess<'de>>(self, mut elements: S) -> Result<(), S::Error> {
-        let mut place = 0;
+        let mut position = 0;
         loop {
             let inner = self.onward(|step| match step {
-                Step::Element(at) => *at == place,
+                Step::Element(at) => *at == position,
                 Step::All => true,
                 Step::Member(_) => false,
             });
             if elements.next_element_seed(inner)?.is_none() {
                 return Ok(());
             }
-            place += 1;
+            position += 1;
         }
     }
 

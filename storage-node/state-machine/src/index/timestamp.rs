@@ -50,8 +50,8 @@ fn fraction(rest: &mut &str) -> Option<i64> {
     let (part, after) = after.split_at_checked(end)?;
     *rest = after;
     let mut milliseconds = 0;
-    for place in 0..3 {
-        let digit = part.as_bytes().get(place).map_or(0, |digit| i64::from(digit - b'0'));
+    for position in 0..3 {
+        let digit = part.as_bytes().get(position).map_or(0, |digit| i64::from(digit - b'0'));
         milliseconds = milliseconds * 10 + digit;
     }
     (!part.is_empty()).then_some(milliseconds)

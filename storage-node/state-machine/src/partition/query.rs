@@ -127,7 +127,7 @@ impl IndexQuery<'_> {
         &self,
         state: &dyn StateView,
         descriptor: &Descriptor,
-        place: &IndexPosition,
+        position: &IndexPosition,
         entry: &[u8],
         reads: &mut ItemReads,
     ) -> StateResult<Option<Item>> {
@@ -137,7 +137,7 @@ impl IndexQuery<'_> {
         }
         let must_read_item = flags & (ENTRY_IS_ONE_OF_MANY | ENTRY_IS_TRUNCATED) != 0;
         let whole = !self.request.keys_only && !self.request.count_only;
-        let key = place.key.clone();
+        let key = position.key.clone();
         if !must_read_item && !whole {
             let item =
                 StoredItem { version: 0, expires_at_ms, content: ContentKind::Bytes, value: Bytes::new() };
@@ -152,7 +152,7 @@ impl IndexQuery<'_> {
         };
         reads.count += 1;
         reads.bytes += item.value.len();
-        if must_read_item && !self.is_first_match(place, &item) {
+        if must_read_item && !self.is_first_match(position, &item) {
             return Ok(None);
         }
         let now_ms = self.clocks.time_before(item.expires_at_ms);
@@ -160,10 +160,10 @@ impl IndexQuery<'_> {
     }
 
     /// Whether this is the first value of the item that matches, in the order of the query.
-    fn is_first_match(&self, place: &IndexPosition, item: &StoredItem) -> bool {
+    fn is_first_match(&self, position: &IndexPosition, item: &StoredItem) -> bool {
         let values = extract(&[self.definition], item.visible_value()).pop().unwrap_or_default().values;
         let mut wanted = values.iter().filter(|value| self.ranges.iter().any(|run| run.contains(value)));
         let first = if self.request.reverse { wanted.next_back() } else { wanted.next() };
-        first.is_some_and(|value| value.encoded == place.value)
+        first.is_some_and(|value| value.encoded == position.value)
     }
 }

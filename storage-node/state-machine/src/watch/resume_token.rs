@@ -35,8 +35,8 @@ pub fn encode(cluster: ClusterId, table: TableId, positions: impl Iterator<Item 
         body.put_u64(run.after);
     }
     let checksum = crc32c::crc32c(body.get(4..).unwrap_or_default());
-    if let Some(place) = body.get_mut(..4) {
-        place.copy_from_slice(&checksum.to_be_bytes());
+    if let Some(target) = body.get_mut(..4) {
+        target.copy_from_slice(&checksum.to_be_bytes());
     }
     body.freeze()
 }

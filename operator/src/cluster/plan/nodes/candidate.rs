@@ -30,9 +30,9 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
         return Progress::Stuck(Problem::pending(intent, observed, pod, message));
     }
     if pod.machine.is_none() && observed.now - pod.created >= PROVISIONING_SECONDS {
-        let place = observed.selected_machine(seat).map(|machine| format!(" on machine {machine}"));
+        let location = observed.selected_machine(seat).map(|machine| format!(" on machine {machine}"));
         let cause = pod.warning.as_deref().unwrap_or("Kubernetes reports no cause");
-        let message = format!("{name} waits for its volume{}: {cause}", place.unwrap_or_default());
+        let message = format!("{name} waits for its volume{}: {cause}", location.unwrap_or_default());
         return Progress::Stuck(Problem::pending(intent, observed, pod, message));
     }
     if pod.is_overdue(observed.now, intent.update.timeout) {

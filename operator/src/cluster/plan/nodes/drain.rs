@@ -132,8 +132,8 @@ fn drain_order(roster: &Roster<'_>, member: &Member<'_>) -> impl Ord + use<> {
         matches!(leaves, Some(DrainReason::Cordoned | DrainReason::ClaimDeleted | DrainReason::NotReady));
     let in_pool = roster.members.iter().filter(|other| other.seat.pool == seat.pool).count();
     let has_surplus = in_pool > roster.intent.replicas(&seat.pool) as usize;
-    let place = Reverse((is_urgent, has_surplus, roster.colocation(member)));
-    (!node.alive, !node.is_leaving(), !node.disk_failing, place)
+    let priority = Reverse((is_urgent, has_surplus, roster.colocation(member)));
+    (!node.alive, !node.is_leaving(), !node.disk_failing, priority)
 }
 
 /// Returns false if the drain cannot go on.

@@ -44,8 +44,8 @@ pub fn improvement(roster: &Roster<'_>, pool: &PoolIntent) -> Option<Improvement
     let machines = &roster.observed.machines;
     let occupied: BTreeSet<&str> = roster.staying().map(|member| member.machine).collect();
     let mut free = roster.free_machines(&pool.name);
-    let improvement = |place: String, max_per_zone| Improvement {
-        cause: format!("{} shares {place} with another node", member.node.name),
+    let improvement = |location: String, max_per_zone| Improvement {
+        cause: format!("{} shares {location} with another node", member.node.name),
         placement: Placement { max_per_machine: Some(1), max_per_zone, ..without_leaving(roster) },
     };
     if on_machine > 1 {

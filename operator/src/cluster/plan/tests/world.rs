@@ -19,7 +19,7 @@ pub use kubernetes::{BrokenDisk, DISK_ERROR, NEW_GROUP, UNSCHEDULABLE, Volumes, 
 
 use crate::cluster::intent::{Intent, PoolIntent, RebalanceIntent, RepairIntent, UpdateIntent};
 use crate::cluster::observed::{
-    Identity, ObservedCluster, Placement, Pod, PreflightPlace, RecordedStatus, SCHEDULING_SECONDS, Seat,
+    Identity, ObservedCluster, Placement, Pod, PreflightScope, RecordedStatus, SCHEDULING_SECONDS, Seat,
 };
 use crate::cluster::plan::{Plan, Restore, Step, new_pods, plan, restore_state, timers};
 use crate::cluster::validate::Fence;
@@ -228,11 +228,11 @@ impl World {
     pub fn plan_with_dry_runs(&self) -> (Plan, ObservedCluster) {
         let mut observed = self.observed.clone();
         if !self.admits_preflights || self.quota.is_some() {
-            let places = [PreflightPlace::SameMachine, PreflightPlace::AnyMachine];
+            let scopes = [PreflightScope::SameMachine, PreflightScope::AnyMachine];
             observed.rejected_preflights =
-                places.map(|place| (place, "exceeded quota, requested: 4".to_owned())).into();
+                scopes.map(|scope| (scope, "exceeded quota, requested: 4".to_owned())).into();
         } else if self.has_min_requests {
-            observed.rejected_preflights.insert(PreflightPlace::SameMachine, "minimum cpu usage".to_owned());
+            observed.rejected_preflights.insert(PreflightScope::SameMachine, "minimum cpu usage".to_owned());
         }
         // Without a majority, the remaining nodes fail their probes.
         for pod in observed.pods.iter_mut().filter(|_| self.offline.is_some()) {

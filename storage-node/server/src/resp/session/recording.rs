@@ -31,7 +31,7 @@ impl Session {
     pub(super) fn record_reply(
         &mut self,
         command: &'static str,
-        verb: ConnectionCommand,
+        connection_command: ConnectionCommand,
         words: &[Bytes],
         took: Duration,
         reply: &Reply,
@@ -39,7 +39,7 @@ impl Session {
         use ConnectionCommand as C;
         self.recorder.record(command, took, reply);
         // The router adds the commands on keys to the slow log. The others do not read or write.
-        let operation = match verb {
+        let operation = match connection_command {
             C::DbSize | C::Keys | C::RandomKey | C::Scan => Operation::Scan,
             C::FlushAll | C::FlushDb => Operation::Clear,
             C::Publish(_) => Operation::Put,
@@ -48,7 +48,7 @@ impl Session {
         let operations = &self.server.operations;
         let client = &self.registration.client.presence;
         // The others reach the sample through the router.
-        if matches!(verb, C::DbSize | C::Publish(_)) {
+        if matches!(connection_command, C::DbSize | C::Publish(_)) {
             let bytes = size_of_words(words) as f64;
             let usage = TopUsage { calls: 1.0, bytes, seconds: took.as_secs_f64(), execution_seconds: 0.0 };
             operations.node().metrics.requests.record(usage, || TopRow {
@@ -61,7 +61,10 @@ impl Session {
             protocol: operations.protocol(),
             operation,
             table: &self.table,
-            key: words.get(1).filter(|_| matches!(verb, C::Keys | C::Publish(_))).map_or(&[], |word| word),
+            key: words
+                .get(1)
+                .filter(|_| matches!(connection_command, C::Keys | C::Publish(_)))
+                .map_or(&[], |word| word),
             bytes: size_of_words(words),
             outcome: if is_error(reply) { Outcome::Rejected } else { Outcome::Done },
             took,

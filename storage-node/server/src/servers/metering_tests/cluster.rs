@@ -35,7 +35,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::connection::{Connection, Reading};
 use super::network;
 use super::uses::Use;
-use super::writes::{self, OWN, Pipeline};
+use super::writes::{self, OWN, RedisPipeline};
 use crate::Operations;
 use crate::node_for_tests::{self, TIMEOUT};
 use crate::resp::DEFAULT_TABLE;
@@ -140,12 +140,12 @@ impl Cluster {
     }
 
     /// Sends the commands of another user. All must succeed.
-    pub(crate) fn write(&self, pipeline: &Pipeline) {
+    pub(crate) fn write(&self, pipeline: &RedisPipeline) {
         assert_eq!(self.try_write(pipeline), None);
     }
 
     /// The same, but returns the first error.
-    pub(crate) fn try_write(&self, pipeline: &Pipeline) -> Option<String> {
+    pub(crate) fn try_write(&self, pipeline: &RedisPipeline) -> Option<String> {
         self.run(async {
             let (mut from, mut to) = tokio::io::split(network::connect(&address(0, Protocol::Redis)));
             let mut replies = String::new();

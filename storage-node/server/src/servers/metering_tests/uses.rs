@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::cluster::{INDEX, OWN_TABLE};
 use super::connection::{Observation, Request, authorization};
-use super::writes::{FOREIGN, OWN, Pipeline, WATCHED_KEY};
+use super::writes::{FOREIGN, OWN, RedisPipeline, WATCHED_KEY};
 use crate::http::rest::openapi;
 use crate::http::rest::url::BASE64_URL;
 use crate::node_for_tests::{SECRET, USER};
@@ -132,7 +132,7 @@ impl Use {
 impl Commands {
     fn into_use(self, further_lines: &[String]) -> Use {
         let lines = [&self.lines, further_lines].concat();
-        let mut pipeline = Pipeline::default();
+        let mut pipeline = RedisPipeline::default();
         pipeline.add_line(&format!("hello 3 auth {USER} {SECRET}"));
         lines.iter().for_each(|line| pipeline.add_line(line));
         let names: Vec<_> = lines.iter().take(4).map(|line| format!("{line:.60}")).collect();

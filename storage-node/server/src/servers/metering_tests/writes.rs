@@ -35,11 +35,11 @@ const TEMPLATES: [&[&str]; 10] = [
 
 /// Encoded Redis commands.
 #[derive(Default)]
-pub(crate) struct Pipeline(pub BytesMut);
+pub(crate) struct RedisPipeline(pub BytesMut);
 
 /// Items that fill several pages, in both tables.
-pub(crate) fn initial_items() -> Pipeline {
-    let mut pipeline = Pipeline::default();
+pub(crate) fn initial_items() -> RedisPipeline {
+    let mut pipeline = RedisPipeline::default();
     let value = value(LARGE_VALUE_BYTES);
     for number in 0..REPETITIONS {
         pipeline.add(vec!["set".into(), format!("{OWN}{{a}}item{number}").into(), value.clone()]);
@@ -50,8 +50,8 @@ pub(crate) fn initial_items() -> Pipeline {
 }
 
 /// Each template with a small value, for the keys with this prefix.
-pub(crate) fn small(prefix: &str) -> Pipeline {
-    let mut pipeline = Pipeline::default();
+pub(crate) fn small(prefix: &str) -> RedisPipeline {
+    let mut pipeline = RedisPipeline::default();
     for template in TEMPLATES {
         pipeline.add_template(template, &format!("{prefix}{{a}}"), &Bytes::from("small"));
         pipeline.add_small_changes(prefix);
@@ -60,8 +60,8 @@ pub(crate) fn small(prefix: &str) -> Pipeline {
 }
 
 /// Each template with a large value, for keys of both users in both partitions.
-pub(crate) fn large() -> Pipeline {
-    let mut pipeline = Pipeline::default();
+pub(crate) fn large() -> RedisPipeline {
+    let mut pipeline = RedisPipeline::default();
     let mut words = vec!["mset".into(), format!("{FOREIGN}{{a}}largest").into(), value(LARGEST_VALUE_BYTES)];
     words.extend((0..SMALL_KEYS).flat_map(|number| [format!("{OWN}{{a}}small{number}").into(), "1".into()]));
     pipeline.add(words);
@@ -79,10 +79,10 @@ pub(crate) fn large() -> Pipeline {
 }
 
 /// Each single command of the templates many times, with its template as the name. It needs the keys of [`large`].
-pub(crate) fn repeated() -> impl Iterator<Item = (String, Pipeline)> {
+pub(crate) fn repeated() -> impl Iterator<Item = (String, RedisPipeline)> {
     let value = value(LARGE_VALUE_BYTES);
     TEMPLATES.into_iter().map(move |template| {
-        let mut pipeline = Pipeline::default();
+        let mut pipeline = RedisPipeline::default();
         for _ in 0..REPETITIONS {
             pipeline.add_template(template, &format!("{OWN}{{a}}"), &value);
         }
@@ -90,7 +90,7 @@ pub(crate) fn repeated() -> impl Iterator<Item = (String, Pipeline)> {
     })
 }
 
-impl Pipeline {
+impl RedisPipeline {
     pub(crate) fn add(&mut self, words: Vec<Bytes>) {
         Reply::Array(words.into_iter().map(Reply::Bulk).collect()).write(Version::Resp2, &mut self.0);
     }

@@ -162,8 +162,8 @@ fn the_child_continues_from_the_state_of_the_parent() {
     }
     let before = it.partition.progress;
     assert_eq!(it.apply(&log, true).pop(), Some(CommandResult::Reshaped(true)));
-    let [seeded] = &it.partition.take_split_children()[..] else { panic!() };
-    assert_eq!((seeded.group, seeded.origin.parent), (CHILD, PARENT.0));
+    let [child] = &it.partition.take_split_children()[..] else { panic!() };
+    assert_eq!((child.group, child.origin.parent), (CHILD, PARENT.0));
 
     let child = it.child();
     assert_eq!((child.descriptor.buckets.first, child.descriptor.buckets.last), (Bucket(2), Bucket(3)));

@@ -1,10 +1,10 @@
 //! The simulated preflight pods.
 
 use super::{UNSCHEDULABLE, World};
-use crate::cluster::observed::{Pod, Preflight, PreflightPlace, Seat};
+use crate::cluster::observed::{Pod, Preflight, PreflightScope, Seat};
 
 impl World {
-    pub(super) fn create_preflight(&mut self, seat: &Seat, name: &str, place: PreflightPlace) {
+    pub(super) fn create_preflight(&mut self, seat: &Seat, name: &str, scope: PreflightScope) {
         assert!(self.observed.preflights.iter().all(|other| other.pod.name != name), "{name} exists");
         let pod = Pod {
             name: name.to_owned(),
@@ -15,7 +15,7 @@ impl World {
             never_ran: true,
             ..Pod::default()
         };
-        self.observed.preflights.push(Preflight { pod, place, ..Preflight::default() });
+        self.observed.preflights.push(Preflight { pod, scope, ..Preflight::default() });
     }
 
     pub(super) fn run_preflights(&mut self) {
@@ -34,12 +34,12 @@ impl World {
     }
 
     fn machine_for(&self, preflight: &Preflight) -> Option<String> {
-        let Preflight { pod, place, .. } = preflight;
+        let Preflight { pod, scope, .. } = preflight;
         let present = self.observed.pod(&pod.seat)?.machine.as_ref()?;
         let reachable = self.observed.claim(&pod.seat)?.machines.as_ref();
-        let fits = |name: &String| match place {
-            PreflightPlace::SameMachine => name == present,
-            PreflightPlace::AnyMachine => reachable.is_none_or(|all| all.contains(name)),
+        let fits = |name: &String| match scope {
+            PreflightScope::SameMachine => name == present,
+            PreflightScope::AnyMachine => reachable.is_none_or(|all| all.contains(name)),
         };
         let mut machines = self.observed.machines.iter().filter(|(name, _)| !self.full.contains(*name));
         let found = machines

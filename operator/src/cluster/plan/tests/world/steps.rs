@@ -47,7 +47,7 @@ impl World {
             }
             Step::ClearPlacement { seat, .. } => self.set_mut(seat).own.placement = None,
             Step::KeepTemplate { seat, inputs, .. } => self.set_mut(seat).own.kept_inputs.clone_from(inputs),
-            Step::CreatePreflight { seat, pod, place } => self.create_preflight(seat, pod, *place),
+            Step::CreatePreflight { seat, pod, scope } => self.create_preflight(seat, pod, *scope),
             Step::DeletePreflight { pod, .. } => {
                 self.observed.preflights.retain(|other| other.pod.name != *pod);
             }

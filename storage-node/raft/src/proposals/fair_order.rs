@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::QueuedProposal;
 
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct FairOrder {
     /// The virtual clocks that may be ahead of a queued proposal.
     pub virtual_clocks: BTreeMap<UserId, Instant>,
     pub awaiting_memory: BTreeSet<UserId>,
@@ -26,7 +26,7 @@ pub(super) struct Turns {
     pub prefetching: BTreeSet<(UserId, u64)>,
 }
 
-impl Turns {
+impl FairOrder {
     /// Whether a proposal may leave the queue once it has its turn.
     pub(crate) fn is_ready(&self, queued: &QueuedProposal) -> bool {
         queued.user().is_none_or(|user| !self.awaiting_memory.contains(&user))
