@@ -10,10 +10,11 @@ host=$(rustc --print host-tuple)
 processor=$(scripts/processor.sh "$host" cc "$target")
 ln -sfn "$host/dist" "$target/optimised"
 
-# The simulation needs the assertions of openraft. It is built alone, so that no other program gets them.
+# The simulation needs the assertions of openraft, and its injected bugs. It is built alone, so that no other
+# program gets them.
 assertions=()
 if [ "$*" = trilith-simulation ]; then
-    assertions=(--config=profile.dist.package.{openraft,quorum-set,validit}.debug-assertions=true)
+    assertions=(--config=profile.dist.package.{openraft,quorum-set,validit,trilith-safety-rules}.debug-assertions=true)
 fi
 
 # With --target, the flags do not apply to build scripts and macros.

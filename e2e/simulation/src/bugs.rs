@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use e2e::workload::ClientBug;
 use raft_log::engine::Record;
-use runtime::seams::simulation::Rule;
+use safety_rules::Rule;
 
 use crate::workload::Workload;
 

@@ -104,7 +104,7 @@ pub fn run_hot_table(seed: u64, folder: &Path, trace: &Rc<Trace>) -> anyhow::Res
 /// case.
 pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> anyhow::Result<()> {
     simulation::begin(seed, network::NETWORK);
-    simulation::disable_rule(bug.and_then(Bug::disabled_rule));
+    safety_rules::disable(bug.and_then(Bug::disabled_rule));
     let mut random = StdRng::seed_from_u64(seed);
     let nodes = random.random_range(3..=5);
     let latency = Duration::from_millis(random.random_range(1..=20));

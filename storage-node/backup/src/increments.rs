@@ -24,8 +24,8 @@ use internal::{BackupIncrement, BackupMark, BucketRun, SaveChangesRequest};
 use meta::MetaState;
 use proto::failure;
 use proto::v1::{Failure, Reason, TableEntry};
-use runtime::seams::simulation::{self, Rule};
 use runtime::seams::{clock, random};
+use safety_rules::Rule;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -203,7 +203,7 @@ impl Increments {
         let state = self.meta.state().await?;
         let started_ms = self.meta.common_ms(&state);
         let started_ms = started_ms.ok_or_else(|| Problem("too few nodes have reported".to_owned()))?;
-        let saved = last.position.filter(|_| simulation::is_enabled(Rule::TimelinesAreSeparate));
+        let saved = last.position.filter(|_| safety_rules::is_enabled(Rule::TimelinesAreSeparate));
         let position = next_position(saved, state.timeline_position());
         if saved.is_some_and(|saved| saved.timeline != position.timeline) {
             tracing::warn!(position.timeline, "the backup store has another history: a new timeline begins");
@@ -308,7 +308,7 @@ impl AddedIncrement {
             backup => backup.unwrap_or_default(),
         };
         let is_continued =
-            |saved| continues(&self.increment, saved) || !simulation::is_enabled(Rule::MarksAreRestorable);
+            |saved| continues(&self.increment, saved) || !safety_rules::is_enabled(Rule::MarksAreRestorable);
         let mut tables = self.increment.tables.iter().filter(|table| is_continuous(table));
         let Some(table) = tables.find(|table| !saved_in(&backup, table).is_some_and(is_continued)) else {
             return Ok(());
@@ -320,7 +320,7 @@ impl AddedIncrement {
     /// Gives its end a name, if the planner of restores can reach it.
     async fn mark(self, name: &str) -> Result<(), Failure> {
         let BackupIncrement { number: increment, started_ms, .. } = *self.increment;
-        if simulation::is_enabled(Rule::MarksAreRestorable) {
+        if safety_rules::is_enabled(Rule::MarksAreRestorable) {
             let mut inventory =
                 Inventory::read(&self.catalog).await.map_err(|error| no_mark(error.into()))?;
             inventory.check_mark(name, self.increment).await.map_err(|error| match error {

@@ -18,7 +18,7 @@ use proto::v1::{
     TableRestore, TestBackupRequest, TestBackupResponse, backup_job,
 };
 use runtime::seams::clock;
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 use state_machine::access::SecurityMode;
 
 use super::Backups;
@@ -234,15 +234,15 @@ pub(crate) fn restore_command(
 pub(crate) fn in_store(restore: TableRestore, store: &str) -> TableRestore {
     let source = restore.source.map(|source| BackupSource { store: store.to_owned(), ..source });
     let until_ms =
-        if simulation::is_enabled(Rule::RestoresEndAtTheirTime) { restore.until_ms } else { u64::MAX };
+        if safety_rules::is_enabled(Rule::RestoresEndAtTheirTime) { restore.until_ms } else { u64::MAX };
     TableRestore { source, until_ms, ..restore }
 }
 
 /// The backup and the time of a request. They differ only if a simulation has injected a bug.
 fn with_disabled_rules(inventory: &Inventory, backup: String, to: String) -> (String, String) {
     match inventory.ids().first().filter(|_| backup.is_empty() && to.is_empty()) {
-        Some(newest) if !simulation::is_enabled(Rule::RestoresIncludeChanges) => (newest.clone(), to),
-        Some(newest) if !simulation::is_enabled(Rule::AmbiguousRestoresFail) => {
+        Some(newest) if !safety_rules::is_enabled(Rule::RestoresIncludeChanges) => (newest.clone(), to),
+        Some(newest) if !safety_rules::is_enabled(Rule::AmbiguousRestoresFail) => {
             (newest.clone(), LATEST.to_owned())
         }
         _ => (backup, to),

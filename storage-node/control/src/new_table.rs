@@ -10,7 +10,7 @@ use planner::place_table;
 use proto::failure;
 use proto::v1::{self, CreateTableRequest, Failure};
 use runtime::seams::random;
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 
 use super::meta_leader::{MetaLeader, not_leader};
 
@@ -73,7 +73,7 @@ pub fn new_table(
         indexes: request.indexes.clone(),
         max_partitions: request.max_partitions,
         min_partitions: 0,
-        identity: if simulation::is_enabled(Rule::TimelinesAreSeparate) { random::next_u64() } else { 0 },
+        identity: if safety_rules::is_enabled(Rule::TimelinesAreSeparate) { random::next_u64() } else { 0 },
         partitions: places.into_iter().map(list).collect(),
     })
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
 use meta::reports::MAX_CLOCK_SKEW_MS;
 use runtime::seams::clock::{self, WallClock};
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 use tokio::time::Instant;
 
 /// A clock that has not jumped has skew only if it is ahead in this many consecutive checks. The common
@@ -55,7 +55,7 @@ impl NodeClock {
         let steady = self.steady_ms();
         let now = self.wall.now_ms();
         let has_jumped = now.abs_diff(steady) > MAX_CLOCK_SKEW_MS;
-        if has_jumped && simulation::is_enabled(Rule::ClocksAreCompared) { steady } else { now }
+        if has_jumped && safety_rules::is_enabled(Rule::ClocksAreCompared) { steady } else { now }
     }
 
     /// The same time; none: the clock has not agreed with other nodes yet.

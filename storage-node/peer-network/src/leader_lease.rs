@@ -21,7 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_log::type_config::{LogId, Membership};
 use runtime::seams::clock;
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -98,7 +98,7 @@ impl LeaderLease {
     /// Records that a replica has acknowledged a message which was sent at `sent` in this term. The
     /// replica votes for no other leader for `lease_ms`.
     pub(crate) fn record_acknowledgement(&self, replica: u64, term: u64, sent: Instant, lease_ms: u32) {
-        let duration = match simulation::is_enabled(Rule::FollowersLimitLease) {
+        let duration = match safety_rules::is_enabled(Rule::FollowersLimitLease) {
             true => Duration::from_millis(lease_ms.into()).mul_f64(LEASE_SAFETY_FACTOR),
             false => Duration::MAX,
         };

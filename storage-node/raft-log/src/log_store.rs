@@ -11,7 +11,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use placement::{PartitionId, ReplicaId};
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 use state_machine::LogPosition;
 use tokio::sync::oneshot;
 
@@ -217,7 +217,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        if !simulation::is_enabled(Rule::RestartedFollowersKeepLease) {
+        if !safety_rules::is_enabled(Rule::RestartedFollowersKeepLease) {
             // Only a committed vote has a lease.
             return Ok(self.vote().map(|vote| Vote { committed: false, ..vote }));
         }

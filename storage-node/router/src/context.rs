@@ -11,8 +11,8 @@ use proto::v1::{Failure, TopRow};
 use runtime::observability::Protocol;
 use runtime::observability::traces::Trace;
 use runtime::seams::clock;
-use runtime::seams::simulation::{self, Rule};
 use runtime::security::access::{AccessControl, Action, Caller};
+use safety_rules::Rule;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
@@ -89,7 +89,7 @@ impl ClientPresence {
 
     /// Whether no further attempt may begin.
     pub fn has_left(&self) -> bool {
-        self.0.has_left.load(Ordering::Relaxed) && simulation::is_enabled(Rule::AttemptsNeedTheirClient)
+        self.0.has_left.load(Ordering::Relaxed) && safety_rules::is_enabled(Rule::AttemptsNeedTheirClient)
     }
 }
 

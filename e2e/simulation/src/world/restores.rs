@@ -25,7 +25,7 @@ const MAX_RUN_DURATION: Duration = Duration::from_secs(1_800);
 /// Runs a seed.
 pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> anyhow::Result<()> {
     simulation::begin(seed, network::NETWORK);
-    simulation::disable_rule(bug.and_then(Bug::disabled_rule));
+    safety_rules::disable(bug.and_then(Bug::disabled_rule));
     let mut random = StdRng::seed_from_u64(seed);
     let nodes = if random.random_ratio(1, 4) { 3 } else { 1 };
     let keep = random.random_bool(0.5).then(|| format!("last={}", random.random_range(1..=2)));

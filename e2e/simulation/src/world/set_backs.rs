@@ -39,7 +39,7 @@ struct Volumes {
 /// Runs a seed. Six seeds in a row have each procedure with each hardship.
 pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> anyhow::Result<()> {
     simulation::begin(seed, network::NETWORK);
-    simulation::disable_rule(bug.and_then(Bug::disabled_rule));
+    safety_rules::disable(bug.and_then(Bug::disabled_rule));
     let procedure = if seed.is_multiple_of(2) { Procedure::Recovery } else { Procedure::Snapshots };
     let hardships = [Hardship::SlowNetwork, Hardship::MergeWithoutStore, Hardship::SlowStore];
     let hardship = bug.is_none().then_some(hardships[(seed % 3) as usize]);

@@ -25,7 +25,7 @@ const MAX_RUN_DURATION: Duration = Duration::from_secs(600);
 /// Runs a seed.
 pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> anyhow::Result<()> {
     simulation::begin(seed, network::NETWORK);
-    simulation::disable_rule(bug.and_then(Bug::disabled_rule));
+    safety_rules::disable(bug.and_then(Bug::disabled_rule));
     let mut random = StdRng::seed_from_u64(seed);
     let mut sim = simulator(seed, MAX_RUN_DURATION, TICK, Duration::ZERO..TICK * random.random_range(1..=4))
         .enable_random_order()

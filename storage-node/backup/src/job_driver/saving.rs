@@ -14,7 +14,7 @@ use meta::MetaState;
 use placement::{NodeId, TableId};
 use proto::v1::{BackupJob, TableEntry};
 use runtime::seams::clock;
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -320,7 +320,7 @@ async fn previous_backup(catalog: &Catalog, draft: &BackupManifest) -> Result<St
     let Some(previous) = previous else { return Ok(String::new()) };
     let is_usable = inventory.manifest(&previous).await?.is_ok_and(|manifest| {
         let is_intact = inventory.damage_in(&manifest.tables).is_none()
-            || !simulation::is_enabled(Rule::DamagedFilesAreSavedAgain);
+            || !safety_rules::is_enabled(Rule::DamagedFilesAreSavedAgain);
         let tables = draft.tables.iter().filter_map(|table| table.entry.as_ref());
         is_intact && manifest.timeline == draft.timeline && !has_reused_id(&manifest, tables)
     });

@@ -17,8 +17,9 @@ use placement::{Bucket, ClusterId, PartitionId, TableId};
 use prost::Message;
 use proto::failure;
 use proto::v1::{Failure, Item, Reason};
-use runtime::seams::simulation::{self, Rule};
+use runtime::seams::simulation;
 use runtime::seams::{clock, threads};
+use safety_rules::Rule;
 use state_machine::incremental::UnsavedChanges;
 use state_machine::partition::Descriptor;
 
@@ -172,7 +173,7 @@ async fn save_table(
         let mut has_more = true;
         while has_more {
             if attempt.is_exhausted() || is_cut && simulation::happens_once_in(SIMULATED_PAGES_PER_CUT) {
-                if !simulation::is_enabled(Rule::IncrementsEndBetweenEntries) {
+                if !safety_rules::is_enabled(Rule::IncrementsEndBetweenEntries) {
                     break;
                 }
                 unsaved.end_after_entry();

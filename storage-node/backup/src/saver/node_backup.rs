@@ -11,8 +11,8 @@ use peer_network::throttle::SnapshotThrottle;
 use placement::{BucketRange, ClusterId};
 use proto::failure;
 use proto::v1::{BackupSource, Failure};
-use runtime::seams::simulation::{self, Rule};
 use runtime::seams::threads;
+use safety_rules::Rule;
 use state_machine::engine::StateError;
 use state_machine::partition::ItemOrder;
 use tokio::sync::Semaphore;
@@ -179,7 +179,7 @@ impl NodeBackup {
             return Vec::new();
         }
         let must_verify = self.stores.config().backup_keep.is_some()
-            && simulation::is_enabled(Rule::DamagedFilesAreSavedAgain);
+            && safety_rules::is_enabled(Rule::DamagedFilesAreSavedAgain);
         let mut unfinished = Vec::new();
         for (buckets, bytes) in planned {
             let is_same = |(run, file): &&(BucketRange, &BackupFile)| {

@@ -1,6 +1,6 @@
 //! Whether a replica is current. Readiness, stale reads, watches and the status all use this answer.
 
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 
 use super::Group;
 use crate::timers::lag::Lag;
@@ -23,7 +23,7 @@ impl Freshness {
     pub fn is_readable(self) -> bool {
         match self {
             Self::Current | Self::Unconfirmed => true,
-            Self::Behind | Self::Empty => !simulation::is_enabled(Rule::LaggingReplicasServeNoReads),
+            Self::Behind | Self::Empty => !safety_rules::is_enabled(Rule::LaggingReplicasServeNoReads),
         }
     }
 }

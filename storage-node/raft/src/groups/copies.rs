@@ -26,8 +26,8 @@ use prost::Message;
 use raft_log::engine::{ReplicaRecord, ReplicaState};
 use raft_log::error::LogError;
 use raft_log::type_config::{LogId, SnapshotMeta};
-use runtime::seams::simulation::{self, Rule};
 use runtime::seams::threads;
+use safety_rules::Rule;
 use state_machine::engine::{PinnedState, StateError};
 use state_machine::keys::KeyRange;
 use state_machine::partition::Descriptor;
@@ -130,7 +130,7 @@ impl Groups {
         // After the pin: the state of a replica is deleted only after it is stopped.
         let is_running = self.get(group.group).is_some_and(|running| Arc::ptr_eq(&running, &group));
         let is_damaged = group.applied().health().get() != Health::Healthy;
-        if !is_running || is_damaged && simulation::is_enabled(Rule::CopiesAreFromHealthyReplicas) {
+        if !is_running || is_damaged && safety_rules::is_enabled(Rule::CopiesAreFromHealthyReplicas) {
             return Err(Status::failed_precondition("its replica is damaged too"));
         }
         let source = PinnedCopy::select(pinned, group.applied().descriptor(), request);
@@ -273,7 +273,7 @@ impl PinnedCopy {
     ) -> Result<Self, RepairError> {
         let group = PartitionId(request.group);
         let meta = meta_of(group, |key| pinned.get(key)).map_err(unfit)?;
-        let min_index = if simulation::is_enabled(Rule::CopiesReachTheLog) { request.min_index } else { 0 };
+        let min_index = if safety_rules::is_enabled(Rule::CopiesReachTheLog) { request.min_index } else { 0 };
         if meta.last_log_id.is_none_or(|last| last.index() < min_index) {
             return Err(unfit(format!("it has not applied entry {}", request.min_index)));
         }

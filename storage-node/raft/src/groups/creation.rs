@@ -7,8 +7,9 @@ use futures::future::BoxFuture;
 use peer_network::vote_guard::VoteGuard;
 use placement::{PartitionId, ReplicaId, Revision};
 use raft_log::engine::{ReplicaRecord, ReplicaState};
-use runtime::seams::simulation::{self, Rule};
+use runtime::seams::simulation;
 use runtime::seams::{clock, threads};
+use safety_rules::Rule;
 use state_machine::engine::StateError;
 use state_machine::partition::restore::RestoreMarker;
 use tokio::time::Instant;
@@ -103,7 +104,7 @@ impl Groups {
         let log = self.parts.log.store(group, replica)?;
         let applied = raft_state_machine::applied_in(group, &*self.parts.engine)?;
         let has_gap = applied.map(|id| id.index()) < log.purged().map(|id| id.index());
-        if has_gap && simulation::is_enabled(Rule::CopiesReachTheLog) {
+        if has_gap && safety_rules::is_enabled(Rule::CopiesReachTheLog) {
             let why = "it lacks entries that were purged from the log".to_owned();
             return Err(StateError::Damaged { what: format!("partition {group}"), why }.into());
         }

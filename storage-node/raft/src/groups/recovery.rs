@@ -26,7 +26,7 @@ use raft_log::error::LogError;
 use raft_log::log_store::LogStore;
 use raft_log::type_config::{EntryData, ReplicaLocation};
 use runtime::seams::fatal;
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 
 use super::split::CreationGuard;
 use super::{Groups, GroupsError};
@@ -120,7 +120,7 @@ impl Groups {
         let applied = raft_state_machine::applied_in(group.group, &*self.parts.engine)?;
         let location = ReplicaLocation { node: self.parts.node };
         let commands = (group.group != PartitionId::META
-            || simulation::is_enabled(Rule::TimelinesAreSeparate))
+            || safety_rules::is_enabled(Rule::TimelinesAreSeparate))
         .then(|| recovery_entry(group.group, (self.parts.stamp)(), dropped_tables));
         log.append_only_voter(group.replica, location, applied, commands).await?;
         self.start(record, self.restart_guard(self.parts.process_began)).await

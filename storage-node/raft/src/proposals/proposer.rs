@@ -16,8 +16,8 @@ use runtime::admission::fair_share::{MIN_SHARED_BYTES, Turn};
 use runtime::memory::Reservation;
 use runtime::observability::metrics::Metrics;
 use runtime::observability::waits::WaitCause;
-use runtime::seams::simulation::{self, Rule};
 use runtime::seams::{clock, threads};
+use safety_rules::Rule;
 use state_machine::partition::execution::{NoSpace, Proposal, WriteRequest};
 use state_machine::sizes::MAX_ENTRY_BYTES;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -86,7 +86,7 @@ impl Proposer {
                 memory = None;
             }
             let limits = self.limits(backlog.map(|backlog| backlog.bytes), now);
-            let ignores_effects = !simulation::is_enabled(Rule::EffectsNeedTheirBase);
+            let ignores_effects = !safety_rules::is_enabled(Rule::EffectsNeedTheirBase);
             if ignores_effects {
                 driver.reset();
             }
@@ -247,12 +247,12 @@ async fn hold<T>(memory: Option<Reservation>, result: impl Future<Output = T>) -
 fn inject_bugs(entry: &mut CommandBatch, entries_in_flight: usize) {
     let first = entry.commands.first_mut().and_then(|first| first.command.as_mut());
     let Some(command::Command::Effects(effects)) = first else { return };
-    if !simulation::is_enabled(Rule::EffectsNeedTheirBase)
+    if !safety_rules::is_enabled(Rule::EffectsNeedTheirBase)
         && let Some(Base::AfterIndex(index)) = &mut effects.base
     {
         *index = index.saturating_add(entries_in_flight as u64);
     }
-    if !simulation::is_enabled(Rule::EffectsStoreResponses) {
+    if !safety_rules::is_enabled(Rule::EffectsStoreResponses) {
         effects.responses.clear();
     }
 }

@@ -14,8 +14,8 @@ use futures::future::join_all;
 use internal::GroupReport;
 use raft::Group;
 use raft::groups::{GroupsError, StopCause};
-use runtime::seams::simulation::{self, Rule};
 use runtime::seams::{clock, threads};
+use safety_rules::Rule;
 use state_machine::engine::{StateEngine, StateResult};
 use state_machine::keys::KeyRange;
 use storage::disk::DiskMonitor;
@@ -30,7 +30,7 @@ const MIN_COMPACTION_PAUSE: Duration = Duration::from_secs(2);
 impl Repair {
     /// Deletes a state that is in the way of its snapshot, if that is safe. The node must have no damage.
     pub(super) async fn make_room(&self) -> Result<(), GroupsError> {
-        if !simulation::is_enabled(Rule::OldStatesMakeRoom) {
+        if !safety_rules::is_enabled(Rule::OldStatesMakeRoom) {
             return Ok(());
         }
         for (partition, bytes) in self.groups.peers().snapshots_without_space() {

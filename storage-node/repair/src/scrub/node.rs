@@ -21,8 +21,8 @@ use proto::v1::{Failure, Item};
 use raft::group_state::ranges_of;
 use raft::health::{Health, PinnedEntry};
 use raft::{Group, Groups};
-use runtime::seams::simulation::{self, Rule};
 use runtime::seams::{clock, threads};
+use safety_rules::Rule;
 use state_machine::engine::StateResult;
 use state_machine::keys::KeyRange;
 use storage::StateFiles;
@@ -144,7 +144,7 @@ impl NodeScrub {
                 return Err(failure::rejected("this replica is being repaired, or its disk is nearly full"));
             }
             if let Some(mut pinned) = health.pinned(digest.id) {
-                if !simulation::is_enabled(Rule::DigestsAreOfOneEntry) {
+                if !safety_rules::is_enabled(Rule::DigestsAreOfOneEntry) {
                     pinned.state = group.pin();
                 }
                 return Ok((group.group, pinned));

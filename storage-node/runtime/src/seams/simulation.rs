@@ -22,54 +22,8 @@ pub struct Network {
     pub open: fn(String) -> BoxFuture<'static, ConnectResult>,
 }
 
-/// A safety rule that a simulation can disable, to check that it finds the resulting bug.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rule {
-    /// A restarted follower is bound by the lease of its last leader.
-    RestartedFollowersKeepLease,
-    /// A Redis connection does not continue in its old table after a transient failure of SELECT.
-    FailedSelectClosesConnection,
-    /// No Redis command runs behind one that had a transient failure or an unknown outcome.
-    PipelinesEndAtFailure,
-    /// No attempt begins for a client that has left.
-    AttemptsNeedTheirClient,
-    /// A node compares its clock with those of other nodes.
-    ClocksAreCompared,
-    /// A leader's lease is no longer than the time that its followers report.
-    FollowersLimitLease,
-    /// A restore to a time leaves out later changes.
-    RestoresEndAtTheirTime,
-    /// A restore without a time includes the changes since the backup.
-    RestoresIncludeChanges,
-    /// A restore fails if several tables had its name.
-    AmbiguousRestoresFail,
-    /// An increment that reaches its time limit still saves the rest of its last entry.
-    IncrementsEndBetweenEntries,
-    /// A new backup does not refer to a damaged file.
-    DamagedFilesAreSavedAgain,
-    /// Backups tell the tables and changes from before and after a set-back of the metadata apart.
-    TimelinesAreSeparate,
-    /// A mark is confirmed only if the saved changes reach it without a gap.
-    MarksAreRestorable,
-    /// The copy for a damaged replica has all entries that were purged from its log.
-    CopiesReachTheLog,
-    /// A replica that is known to be damaged is not copied.
-    CopiesAreFromHealthyReplicas,
-    /// A replica that is empty or far behind serves no stale reads and no watches.
-    LaggingReplicasServeNoReads,
-    /// A replica deletes its old state if its snapshot does not fit beside it.
-    OldStatesMakeRoom,
-    /// The digests that a scrub compares are of the same entry.
-    DigestsAreOfOneEntry,
-    /// The effects of writes are applied only to the state that the leader has read.
-    EffectsNeedTheirBase,
-    /// The responses to writes are stored with their effects, so that a retry is recognised.
-    EffectsStoreResponses,
-}
-
 thread_local! {
     static NETWORK: OnceCell<Network> = const { OnceCell::new() };
-    static DISABLED_RULE: Cell<Option<Rule>> = const { Cell::new(None) };
     static NODE_SPEED: Cell<u64> = const { Cell::new(0) };
     static HAS_BACKUP_BACKLOG: Cell<bool> = const { Cell::new(false) };
     static BLOCKING_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
@@ -113,11 +67,6 @@ pub(super) async fn wait_for_disk() {
     }
 }
 
-/// Disables one rule for the nodes on this thread, or enables all rules.
-pub fn disable_rule(rule: Option<Rule>) {
-    DISABLED_RULE.set(rule);
-}
-
 /// Sets the number of operations per second with which a simulated node is fully loaded. By default,
 /// the processor time of simulated nodes is unknown.
 pub fn set_node_speed(operations_per_second: u64) {
@@ -149,11 +98,6 @@ pub fn check(assertions: impl FnOnce()) {
     if is_active() {
         assertions();
     }
-}
-
-/// Whether a rule is enabled. Only a simulation can disable one.
-pub fn is_enabled(rule: Rule) -> bool {
-    DISABLED_RULE.get() != Some(rule)
 }
 
 pub(super) fn note_stop(why: String) {

@@ -25,7 +25,7 @@ use redis_commands::spec::{Access, Keys, Merge};
 use redis_commands::{Command, Spec};
 use router::Context;
 use runtime::seams::clock;
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 
 use super::command_recorder::CommandRecorder;
 use super::errors::CommandError;
@@ -372,7 +372,7 @@ impl PendingReply {
 
 /// With the injected bug of the simulation, a round fails before a node that is cut off closes its connections.
 fn round_timeout() -> Duration {
-    if simulation::is_enabled(Rule::PipelinesEndAtFailure) { COMMAND_TIMEOUT } else { OPERATION_TIMEOUT }
+    if safety_rules::is_enabled(Rule::PipelinesEndAtFailure) { COMMAND_TIMEOUT } else { OPERATION_TIMEOUT }
 }
 
 /// The reply of a split command. If some parts were applied, the error says that first. A client must not take such

@@ -6,7 +6,7 @@
 use proto::failure::Redis;
 use proto::v1::{Failure, Reason};
 use redis_commands::reply::Reply;
-use runtime::seams::simulation::{self, Rule};
+use safety_rules::Rule;
 
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 const CROSS_SLOT_REMEDIES: &str =
@@ -46,7 +46,7 @@ impl CommandError {
     #[must_use]
     pub(crate) fn under_rule(self, rule: Rule) -> Self {
         match self {
-            Self::Transient(failure) | Self::Close(failure) if !simulation::is_enabled(rule) => {
+            Self::Transient(failure) | Self::Close(failure) if !safety_rules::is_enabled(rule) => {
                 Self::new(failure.message)
             }
             error => error,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use proto::v1::{Failure, Reason};
-use runtime::seams::simulation::Rule;
 use runtime::seams::{clock, random};
+use safety_rules::Rule;
 use tokio::time::Instant;
 
 use super::errors::CommandError;
