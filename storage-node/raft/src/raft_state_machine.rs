@@ -5,6 +5,7 @@
 //! when a snapshot is sent.
 
 mod applied_state;
+mod pacing;
 
 use std::io;
 use std::path::Path;
@@ -19,38 +20,28 @@ use parking_lot::Mutex;
 use placement::{BucketRange, PartitionId};
 use state_machine::engine::{Changes, PinnedState, StateEngine, StateError, StateResult, StateView};
 use state_machine::keys::{self, GroupRecord};
-use state_machine::partition::read_set::ReadSet;
 use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, Progress};
 
 use crate::group_state::{Bootstrap, GroupState, ranges_of};
 
 pub(crate) use self::applied_state::AppliedState;
+use self::pacing::{Pacing, RecentChanges};
 use peer_network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource, export};
 use peer_network::wire::{decode_snapshot_meta, encode_snapshot_meta};
-use raft_log::entry::without_commands;
-use raft_log::log_store::{CommandReader, LogStore};
+use raft_log::log_store::LogStore;
 use raft_log::type_config::{
     Entry, EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
-use runtime::admission::fair_share::MIN_SHARED_BYTES;
-use runtime::admission::{ApplyGuard, Load};
-use runtime::memory::{Holder, Purpose, UserId};
+use runtime::admission::Load;
 use runtime::observability::metrics::Counter;
 use runtime::seams::{clock, fatal, threads};
-use storage::prefetch::Prefetch;
 
 use super::groups::{Ownership, SplitChildren, descriptor_in};
 use super::health::{Health, PinnedEntry};
 
 /// The maximum size of a write when many entries are applied at once.
 const MAX_WRITE_BYTES: usize = 4 << 20;
-/// An entry with larger changes would delay the heartbeats on its worker thread.
-const MAX_INLINE_BYTES: usize = 2 << 20;
-/// After such an entry, this many others count as large.
-const SUSPECT_ENTRIES: u32 = 256;
-/// A small entry with changes of this size is slowed down like a large one.
-const MIN_PACED_CHANGE_BYTES: usize = 128 << 10;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
 
@@ -77,9 +68,7 @@ pub(crate) struct StateMachine {
     started: Arc<AtomicBool>,
     entries_applied: Counter,
     load: Arc<Load>,
-    suspect_entries: u32,
-    /// The large changes of the last entry, if that was small: a delta, or a move of items. The next one waits for them.
-    unpaced_bytes: usize,
+    recent_changes: RecentChanges,
     /// Creates replicas of partitions that are split off.
     split_children: Option<Arc<SplitChildren>>,
     ownership: Ownership,
@@ -112,8 +101,7 @@ impl StateMachine {
             started: Arc::default(),
             entries_applied: Counter::default(),
             load: Arc::default(),
-            suspect_entries: 0,
-            unpaced_bytes: 0,
+            recent_changes: RecentChanges::default(),
             split_children: None,
             ownership: Ownership::default(),
             log: None,
@@ -183,18 +171,6 @@ impl StateMachine {
         Ok(())
     }
 
-    fn write_pending(&mut self, pending: &mut Vec<PendingResponse>) -> io::Result<()> {
-        if pending.is_empty() && self.state.pending_bytes() == 0 { Ok(()) } else { self.write(pending) }
-    }
-
-    /// The reads of these entries that would wait for the disk. The leader has usually read their keys just before.
-    fn plan_prefetch<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Option<(Prefetch, Holder)> {
-        let GroupState::Partition(partition) = &self.state else { return None };
-        let reads = || Some(ReadSet::of_entries(partition, entries.filter_map(commands_of).cloned()));
-        let prefetch = Prefetch::plan(&self.engine, || partition.progress, reads)?;
-        Some((prefetch, UserId::SYSTEM.holder(Purpose::Writes(partition.descriptor.table))))
-    }
-
     async fn apply_all<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = Result<openraft::storage::EntryResponder<TypeConfig>, io::Error>>
@@ -205,9 +181,8 @@ impl StateMachine {
         let mut applied = 0;
         let mut bytes = 0;
         let load = Arc::clone(&self.load);
-        let mut guard = ApplyGuard::new(&load);
+        let mut pacing = Pacing::new(&load);
         let mut reader = self.log.as_ref().map(LogStore::command_reader);
-        let mut prefetched_entries = 0_usize;
         if let GroupState::Partition(partition) = &mut self.state {
             partition.replay_reads.flushed_revision = self.applied.flushed_revision();
         }
@@ -217,36 +192,7 @@ impl StateMachine {
                 entry = reader.complete(entry, entries.size_hint().0).await?;
             }
             self.check_contiguous(entry.log_id)?;
-            let size = commands_of(&entry).map_or(0, Bytes::len);
-            // Many groups may wait here. So a large entry is dropped, and read again in its turn.
-            let log = self.log.as_ref().filter(|_| size > MAX_INLINE_BYTES);
-            let second_reader = log.map(LogStore::command_reader);
-            if second_reader.is_some() {
-                entry = without_commands(entry);
-            }
-            prefetched_entries = prefetched_entries.saturating_sub(1);
-            if prefetched_entries == 0 {
-                let following = reader.iter().flat_map(CommandReader::read_ahead);
-                prefetched_entries = 1 + following.clone().count();
-                if let Some((prefetch, holder)) = self.plan_prefetch([&entry].into_iter().chain(following)) {
-                    // Other groups must not wait for this one while it waits for the disk.
-                    self.write_pending(&mut pending)?;
-                    guard.release();
-                    // Proposers hold memory of this pool while they wait for the apply.
-                    prefetch.run_with_free_memory(&self.load.pools.evaluations, holder).await;
-                }
-            }
-            let paced_bytes = size + std::mem::take(&mut self.unpaced_bytes);
-            if self.is_paced(paced_bytes) {
-                self.write_pending(&mut pending)?;
-                guard.pace(&*self.engine, paced_bytes).await;
-            }
-            // What a small entry derives is known only afterwards, so the recent entries stand in for it.
-            let is_large = size > MAX_INLINE_BYTES || self.suspect_entries > 0;
-            guard.acquire(is_large, self.engine.is_stalled()).await;
-            if let Some(mut reader) = second_reader {
-                entry = reader.complete(entry, 0).await?;
-            }
+            let is_large = pacing.wait(self, &mut entry, reader.as_ref(), &mut pending).await?;
             let layout = self.state.descriptor().map(|owned| owned.layout);
             let results = self.apply_entry(&entry, is_large);
             let results = results.map_err(|error| match error {
@@ -275,11 +221,11 @@ impl StateMachine {
                 || self.state.has_split_children()
                 || self.state.pending_bytes() > MAX_WRITE_BYTES
                 || self.state.descriptor().map(|owned| owned.layout) != layout
-                || self.unpaced_bytes > 0
+                || self.recent_changes.need_pacing()
                 || digest.is_some()
             {
                 self.write(&mut pending)?;
-                guard.release();
+                pacing.release();
             }
             if let Some(id) = digest.filter(|_| !self.applied.is_frozen()) {
                 self.applied.health().pin(PinnedEntry {
@@ -301,21 +247,11 @@ impl StateMachine {
     fn apply_entry(&mut self, entry: &Entry, is_large: bool) -> Result<Vec<CommandResult>, ApplyError> {
         let before = self.state.pending_bytes();
         let commands = commands_of(entry).cloned();
-        let is_small = commands.as_ref().is_some_and(|commands| commands.len() < MIN_SHARED_BYTES);
+        let entry_bytes = commands.as_ref().map(Bytes::len);
         let apply = || self.state.apply(position_of(&entry.log_id), commands, &*self.engine);
         let results = if is_large { threads::block_in_place(apply) } else { apply() };
-        let changed_bytes = self.state.pending_bytes().saturating_sub(before);
-        self.unpaced_bytes =
-            if is_small && changed_bytes >= MIN_PACED_CHANGE_BYTES { changed_bytes } else { 0 };
-        let was_large = changed_bytes > MAX_INLINE_BYTES;
-        self.suspect_entries =
-            if was_large { SUSPECT_ENTRIES } else { self.suspect_entries.saturating_sub(1) };
+        self.recent_changes.record(entry_bytes, self.state.pending_bytes().saturating_sub(before));
         results
-    }
-
-    /// Whether an entry of this size must slow down. The control plane never does.
-    fn is_paced(&self, bytes: usize) -> bool {
-        bytes >= MIN_SHARED_BYTES && self.group != PartitionId::META && self.engine.max_write_rate().is_some()
     }
 
     /// Handles an error after which nothing more can be applied. With damaged state, this waits until the
