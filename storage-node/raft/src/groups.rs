@@ -370,9 +370,7 @@ impl Groups {
     /// Flushes the state and purges the logs up to there. Returns the number of groups.
     pub async fn purge_logs(&self) -> io::Result<usize> {
         let groups = self.all();
-        groups.iter().for_each(|group| group.applied().reset_replay_reads());
         let engine = Arc::clone(&self.parts.engine);
-        let flush_seconds = self.parts.metrics.state_flush_seconds.clone();
         let flush_points = threads::blocking({
             let groups = groups.clone();
             move || -> io::Result<Vec<_>> {
@@ -381,14 +379,11 @@ impl Groups {
                     Err(error) if raft_state_machine::is_damage(&error) => Ok(None),
                     found => found.map(Some),
                 });
-                let flush_points = flush_points.collect::<io::Result<Vec<_>>>()?;
-                let began = clock::now();
-                engine.flush()?;
-                flush_seconds.record(began.elapsed());
-                Ok(flush_points)
+                flush_points.collect()
             }
         })
         .await?;
+        self.flush_state().await?;
         // Only leaders retain entries for other replicas.
         let leaders = groups.iter().filter(|group| group.is_leader()).count().max(1) as u64;
         let spare = self.parts.peers.disk().spare_bytes() / leaders;

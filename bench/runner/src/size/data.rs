@@ -40,12 +40,13 @@ impl Data {
     }
 
     /// The numbers of all keys.
-    pub fn numbers(self) -> Vec<u64> {
-        let mut numbers = Vec::from_iter(0..self.keys);
-        if self.is_sorted {
-            numbers.sort_by_cached_key(|number| position_of(*number));
+    pub fn numbers(self) -> Box<dyn Iterator<Item = u64>> {
+        if !self.is_sorted {
+            return Box::new(0..self.keys);
         }
-        numbers
+        let mut numbers = Vec::from_iter(0..self.keys);
+        numbers.sort_by_cached_key(|number| position_of(*number));
+        Box::new(numbers.into_iter())
     }
 
     /// LZ4 cannot compress it.
@@ -74,7 +75,7 @@ mod tests {
     fn a_sorted_load_has_all_keys_in_their_order() {
         let mut keys = Vec::from_iter((0..100).map(key));
         keys.sort();
-        let numbers = Data { keys: 100, value_bytes: 100, is_sorted: true }.numbers();
+        let numbers = Vec::from_iter(Data { keys: 100, value_bytes: 100, is_sorted: true }.numbers());
         assert_eq!(Vec::from_iter(numbers.into_iter().map(key)), keys);
     }
 

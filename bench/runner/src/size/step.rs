@@ -229,7 +229,7 @@ impl Subject {
         commands: impl Fn(u64, &[u8]) -> anyhow::Result<Vec<Command>>,
     ) -> anyhow::Result<Measurement> {
         let operations = Cell::new(0);
-        let numbers = RefCell::new(self.data.numbers().into_iter());
+        let numbers = RefCell::new(self.data.numbers());
         let pipeline_keys = LOADED_PIPELINE_BYTES.div_ceil(self.data.value_bytes).min(2 * GROUP_KEYS);
         let began = Instant::now();
         run_clients(self.connect(LOADERS).await?, async |mut client| {
