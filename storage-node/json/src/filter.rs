@@ -22,10 +22,10 @@ use std::cmp::Ordering;
 
 use thiserror::Error;
 
-use super::equal::equal;
-use super::number;
+use super::number::NormalizedNumber;
 use super::path::{Path, PathError};
 use super::text::{Json, Kind};
+use super::work;
 
 /// The most bytes of a filter.
 pub(crate) const MAX_FILTER_BYTES: usize = 4096;
@@ -36,7 +36,7 @@ const MAX_NESTING: usize = 32;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Filter {
     root: Expression,
-    tests: usize,
+    work_per_byte: usize,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -45,6 +45,7 @@ enum Expression {
     All(Vec<Expression>),
     Not(Box<Expression>),
     Compare(Path, Operator, Literal),
+    /// The literals are sorted.
     In(Path, Vec<Literal>),
     Exists(Path),
     StartsWith(Path, String),
@@ -61,9 +62,16 @@ enum Operator {
     GreaterOrEqual,
 }
 
-/// A literal, encoded as JSON.
+/// A value that is decoded once, however often it is compared.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Literal(String);
+enum Scalar<'a> {
+    Null,
+    Bool(bool),
+    Number(NormalizedNumber<'a>),
+    String(Cow<'a, str>),
+}
+
+type Literal = Scalar<'static>;
 
 /// A syntax error in a filter.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -76,7 +84,7 @@ pub struct FilterError {
 
 impl Filter {
     pub fn parse(text: &str) -> Result<Self, FilterError> {
-        let mut reader = Parser { text, at: 0, tests: 0 };
+        let mut reader = Parser { text, at: 0 };
         if text.len() > MAX_FILTER_BYTES {
             reader.at = MAX_FILTER_BYTES;
             while !text.is_char_boundary(reader.at) {
@@ -89,7 +97,7 @@ impl Filter {
         if reader.at < text.len() {
             return Err(reader.expected("`and`, `or` or the end of the filter"));
         }
-        Ok(Self { root, tests: reader.tests })
+        Ok(Self { work_per_byte: work::PARSE + root.work_per_byte(), root })
     }
 
     /// Whether a value matches the filter. A value that is not JSON never matches.
@@ -97,9 +105,9 @@ impl Filter {
         Json::parse(value).is_ok_and(|json| self.root.holds(json))
     }
 
-    /// The most bytes that matching a value of this length reads.
-    pub fn max_bytes_read(&self, length: usize) -> usize {
-        length.saturating_mul(self.tests + 1)
+    /// The most work for a value of this length.
+    pub fn max_work(&self, length: usize) -> usize {
+        length.saturating_mul(self.work_per_byte)
     }
 }
 
@@ -110,33 +118,39 @@ impl Expression {
             Self::All(parts) => parts.iter().all(|part| part.holds(json)),
             Self::Not(inner) => !inner.holds(json),
             Self::Compare(path, Operator::NotEqual, literal) => {
-                !path.any(json, |found| Operator::Equal.holds(found, literal.json()))
+                !path.any(json, |found| Operator::Equal.holds(found, literal))
             }
-            Self::Compare(path, operator, literal) => {
-                path.any(json, |found| operator.holds(found, literal.json()))
-            }
+            Self::Compare(path, operator, literal) => path.any(json, |found| operator.holds(found, literal)),
             Self::In(path, literals) => path.any(json, |found| {
-                literals.iter().any(|literal| Operator::Equal.holds(found, literal.json()))
+                Scalar::of(found)
+                    .is_some_and(|found| literals.binary_search_by(|literal| literal.order(&found)).is_ok())
             }),
             Self::Exists(path) => path.any(json, |_| true),
             Self::StartsWith(path, start) => {
                 path.any(json, |found| found.as_string().is_some_and(|text| text.starts_with(start.as_str())))
             }
-            Self::Contains(path, literal) => path.any(json, |found| contains(found, literal.json())),
+            Self::Contains(path, literal) => path.any(json, |found| contains(found, literal)),
+        }
+    }
+
+    fn work_per_byte(&self) -> usize {
+        match self {
+            Self::Any(parts) | Self::All(parts) => parts.iter().map(Self::work_per_byte).sum(),
+            Self::Not(inner) => inner.work_per_byte(),
+            Self::Exists(path) => path.work_per_byte(),
+            Self::Compare(path, ..) | Self::StartsWith(path, _) | Self::Contains(path, _) => {
+                path.work_per_byte() + work::COMPARE
+            }
+            Self::In(path, literals) => {
+                path.work_per_byte() + work::COMPARE + work::SCAN * (literals.len().bit_width() as usize)
+            }
         }
     }
 }
 
 impl Operator {
-    fn holds(self, found: Json<'_>, literal: Json<'_>) -> bool {
-        let order = match (found.kind(), literal.kind()) {
-            (Kind::Number, Kind::Number) => Some(number::compare(found.text(), literal.text())),
-            (Kind::String, Kind::String) => match (found.as_string(), literal.as_string()) {
-                (Some(found), Some(literal)) => Some(found.cmp(&literal)),
-                _ => None,
-            },
-            _ => equal(found, literal).then_some(Ordering::Equal),
-        };
+    fn holds(self, found: Json<'_>, literal: &Literal) -> bool {
+        let order = Scalar::of(found).and_then(|found| found.compare(literal));
         match self {
             Self::Equal => order.is_some_and(Ordering::is_eq),
             Self::NotEqual => !order.is_some_and(Ordering::is_eq),
@@ -148,21 +162,57 @@ impl Operator {
     }
 }
 
-impl Literal {
-    /// The literal as JSON. The parser has validated it.
-    fn json(&self) -> Json<'_> {
-        Json::literal(&self.0)
+impl<'a> Scalar<'a> {
+    /// None for an array or an object.
+    fn of(json: Json<'a>) -> Option<Self> {
+        match json.kind() {
+            Kind::Null => Some(Self::Null),
+            Kind::Bool(value) => Some(Self::Bool(value)),
+            Kind::Number => Some(Self::Number(NormalizedNumber::of(json.text()))),
+            Kind::String => json.as_string().map(Self::String),
+            Kind::Array | Kind::Object => None,
+        }
+    }
+
+    fn into_owned(self) -> Literal {
+        match self {
+            Self::Null => Scalar::Null,
+            Self::Bool(value) => Scalar::Bool(value),
+            Self::Number(number) => Scalar::Number(number.into_owned()),
+            Self::String(text) => Scalar::String(text.into_owned().into()),
+        }
+    }
+
+    /// None: they are unequal, and neither is less.
+    fn compare(&self, other: &Self) -> Option<Ordering> {
+        (self.rank() == other.rank()).then(|| self.order(other))
+    }
+
+    /// A total order, for a binary search.
+    fn order(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            (Self::Number(left), Self::Number(right)) => left.compare(right),
+            (Self::String(left), Self::String(right)) => left.cmp(right),
+            _ => self.rank().cmp(&other.rank()),
+        }
+    }
+
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Null => 0,
+            Self::Bool(false) => 1,
+            Self::Bool(true) => 2,
+            Self::Number(_) => 3,
+            Self::String(_) => 4,
+        }
     }
 }
 
 /// Whether a string contains another string, or an array contains an element.
-fn contains(found: Json<'_>, literal: Json<'_>) -> bool {
-    match found.kind() {
-        Kind::Array => found.elements().any(|element| Operator::Equal.holds(element, literal)),
-        Kind::String => match (found.as_string(), literal.as_string()) {
-            (Some(found), Some(part)) => found.contains(&*part),
-            _ => false,
-        },
+fn contains(found: Json<'_>, literal: &Literal) -> bool {
+    match (found.kind(), literal) {
+        (Kind::Array, _) => found.elements().any(|element| Operator::Equal.holds(element, literal)),
+        (Kind::String, Scalar::String(part)) => found.as_string().is_some_and(|text| text.contains(&**part)),
         _ => false,
     }
 }
@@ -170,7 +220,6 @@ fn contains(found: Json<'_>, literal: Json<'_>) -> bool {
 struct Parser<'a> {
     text: &'a str,
     at: usize,
-    tests: usize,
 }
 
 impl Parser<'_> {
@@ -205,7 +254,6 @@ impl Parser<'_> {
             self.must_take(")")?;
             return Ok(inner);
         }
-        self.tests += 1;
         if self.rest().starts_with('$') {
             return self.comparison();
         }
@@ -233,6 +281,7 @@ impl Parser<'_> {
                 }
             }
             self.must_take("]")?;
+            literals.sort_by(Scalar::order);
             return Ok(Expression::In(path, literals));
         }
         // Longer operators first, because `<` is a prefix of `<=`.
@@ -284,20 +333,19 @@ impl Parser<'_> {
             Some('\'') => Cow::Owned(single_quoted_to_json(text)),
             _ => Cow::Borrowed(text),
         };
-        match Json::parse(json.as_bytes()) {
-            Ok(parsed) if !matches!(parsed.kind(), Kind::Array | Kind::Object) => {
-                self.at += text.len();
-                Ok(Literal(json.into_owned()))
-            }
-            _ => Err(self.expected("a quoted string, a number, true, false or null")),
-        }
+        let literal = Json::parse(json.as_bytes()).ok().and_then(Scalar::of);
+        let literal =
+            literal.ok_or_else(|| self.expected("a quoted string, a number, true, false or null"))?;
+        self.at += text.len();
+        Ok(literal.into_owned())
     }
 
     fn string(&mut self) -> Result<String, FilterError> {
         let begin = self.at;
-        let literal = self.literal()?;
-        let text = literal.json().as_string().map(Cow::into_owned);
-        text.ok_or_else(|| Self { at: begin, ..*self }.error("expected a quoted string".to_owned()))
+        match self.literal()? {
+            Scalar::String(text) => Ok(text.into_owned()),
+            _ => Err(Self { at: begin, ..*self }.error("expected a quoted string".to_owned())),
+        }
     }
 
     /// Consumes a word, unless it is only a prefix of a longer one.
@@ -538,5 +586,23 @@ mod tests {
                 filter.matches(PERSON.as_bytes());
             }
         }
+    }
+
+    #[test]
+    fn a_list_finds_literals_of_all_types_in_any_order() {
+        let filter = Filter::parse(r#"$ in ["b", 10, true, 2.50, null, "\u0061", -1e1]"#).unwrap();
+        for value in ["\"a\"", "\"b\"", "1e1", "2.5", "-10", "true", "null"] {
+            assert!(filter.matches(value.as_bytes()), "{value}");
+        }
+        for value in ["\"c\"", "\"10\"", "2", "false", "[10]", "{}"] {
+            assert!(!filter.matches(value.as_bytes()), "{value}");
+        }
+    }
+
+    #[test]
+    fn the_work_grows_with_steps_wildcards_and_literals() {
+        let filters = ["$.a == 1", "$.a.b == 1", "$.*.b == 1", "$.*.b in [1, 2, 3, 4]"];
+        let work = filters.map(|filter| Filter::parse(filter).unwrap().max_work(1));
+        assert!(work.is_sorted_by(|less, more| less < more), "{work:?}");
     }
 }

@@ -5,8 +5,9 @@ use serde::Deserialize;
 use super::patch::{PatchError, encode};
 use super::path::resolve_index;
 use super::pointer::{Pointer, Token};
-use super::text::{Json, Kind, MAX_DEPTH};
+use super::text::{Json, Kind, MAX_DEPTH, excerpt};
 use super::tree::{Tree, TreeBudget};
+use super::work;
 
 /// The most operations of a patch.
 pub(crate) const MAX_OPERATIONS: usize = 1_000;
@@ -129,7 +130,10 @@ fn parse_operation(operation: Json<'_>) -> Result<Operation<'_>, String> {
         }
         "copy" => Ok(Operation::Copy { from: from()?, path }),
         "test" => Ok(Operation::Test { path, value: value()? }),
-        other => Err(format!("unknown operation {other:?}: use add, remove, replace, move, copy or test")),
+        other => Err(format!(
+            "unknown operation {:?}: use add, remove, replace, move, copy or test",
+            excerpt(other)
+        )),
     }
 }
 
@@ -191,9 +195,10 @@ impl<'a> PatchExecution<'a> {
             }
             Operation::Test { path, value } => {
                 self.count_work(value.text().len())?;
-                // The comparison reads the value once per nesting level.
+                // The comparison reads the value once per nesting level, and sorts each object once.
                 let read = self.find(path)?.size().bytes;
-                self.count_work(read.saturating_mul(value.depth() + 1))?;
+                let depth = value.depth();
+                self.count_work(read.saturating_mul(if depth == 0 { 1 } else { depth + work::VISIT }))?;
                 let found = self.find(path)?;
                 let read = found.bytes_to_open();
                 let is_equal = found.equals(*value);

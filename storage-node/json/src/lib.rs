@@ -17,3 +17,4 @@ pub mod schema;
 pub mod text;
 pub mod tree;
 mod unique_items;
+mod work;

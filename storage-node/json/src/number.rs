@@ -1,31 +1,26 @@
 //! Exact comparison of JSON numbers with any number of digits. Nothing is rounded, so every node
 //! gets the same result.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// A number in normalized form: 0.digits × 10^exponent, without leading or trailing zeros in the
 /// digits. Zero has no digits.
-#[derive(Debug, PartialEq, Eq)]
-struct NormalizedNumber<'a> {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NormalizedNumber<'a> {
     negative: bool,
-    whole: &'a str,
-    fraction: &'a str,
+    whole: Cow<'a, str>,
+    fraction: Cow<'a, str>,
     exponent: i64,
 }
 
 /// Compares two JSON numbers.
 pub(crate) fn compare(left: &str, right: &str) -> Ordering {
-    let left = NormalizedNumber::of(left);
-    let right = NormalizedNumber::of(right);
-    match (left.sign(), right.sign()) {
-        (-1, -1) => right.compare_size(&left),
-        (1, 1) => left.compare_size(&right),
-        (left, right) => left.cmp(&right),
-    }
+    NormalizedNumber::of(left).compare(&NormalizedNumber::of(right))
 }
 
 impl<'a> NormalizedNumber<'a> {
-    fn of(text: &'a str) -> Self {
+    pub(crate) fn of(text: &'a str) -> Self {
         let (negative, text) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
             None => (false, text),
@@ -44,7 +39,26 @@ impl<'a> NormalizedNumber<'a> {
         if fraction.is_empty() {
             whole = whole.trim_end_matches('0');
         }
-        Self { negative, whole, fraction, exponent }
+        Self { negative, whole: whole.into(), fraction: fraction.into(), exponent }
+    }
+
+    pub(crate) fn into_owned(self) -> NormalizedNumber<'static> {
+        let Self { negative, whole, fraction, exponent } = self;
+        NormalizedNumber {
+            negative,
+            whole: whole.into_owned().into(),
+            fraction: fraction.into_owned().into(),
+            exponent,
+        }
+    }
+
+    /// Reads no more digits than the shorter number has.
+    pub(crate) fn compare(&self, other: &Self) -> Ordering {
+        match (self.sign(), other.sign()) {
+            (-1, -1) => other.compare_size(self),
+            (1, 1) => self.compare_size(other),
+            (sign, other) => sign.cmp(&other),
+        }
     }
 
     fn sign(&self) -> i8 {
@@ -56,8 +70,11 @@ impl<'a> NormalizedNumber<'a> {
     }
 
     fn compare_size(&self, other: &Self) -> Ordering {
-        let digits = |number: &Self| number.whole.bytes().chain(number.fraction.bytes()).collect::<Vec<_>>();
-        self.exponent.cmp(&other.exponent).then_with(|| digits(self).cmp(&digits(other)))
+        self.exponent.cmp(&other.exponent).then_with(|| self.digits().cmp(other.digits()))
+    }
+
+    fn digits(&self) -> impl Iterator<Item = u8> {
+        self.whole.bytes().chain(self.fraction.bytes())
     }
 }
 

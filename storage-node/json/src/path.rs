@@ -17,6 +17,8 @@ use std::str::FromStr;
 use serde_json::Value;
 use thiserror::Error;
 
+use super::work;
+
 /// The most bytes of a path.
 pub(crate) const MAX_PATH_BYTES: usize = 1024;
 /// The most steps of a path.
@@ -117,6 +119,11 @@ impl Path {
         let mut all = Vec::new();
         self.for_each(value, |found| all.push(found));
         all
+    }
+
+    /// The most work for each byte of a value. Each step scans what the step before it has selected.
+    pub(crate) fn work_per_byte(&self) -> usize {
+        self.steps.iter().map(|step| if *step == Step::All { work::VISIT } else { work::SCAN }).sum()
     }
 
     /// Whether the path can select more than one value.

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::path::Path;
-use super::text::{Json, JsonError};
+use super::text::{Json, JsonError, excerpt};
 use super::tree::quote;
+use super::work;
 
 /// The most paths of a request.
 pub(crate) const MAX_PATHS: usize = 64;
@@ -37,7 +38,7 @@ impl Projection {
         }
         let parse = |text: &String| match Path::parse(text) {
             Ok(path) => Ok((text.clone(), path)),
-            Err(error) => Err(format!("invalid path {text:?}: {error}")),
+            Err(error) => Err(format!("invalid path {:?}: {error}", excerpt(text))),
         };
         let paths = paths.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         Ok((!paths.is_empty()).then_some(Self { paths }))
@@ -66,14 +67,10 @@ impl Projection {
         Ok(most)
     }
 
-    /// The total number of steps of the paths.
-    pub fn steps(&self) -> usize {
-        self.paths.iter().map(|(_, path)| path.steps().len()).sum()
-    }
-
-    /// The most bytes that projecting a value of this length reads.
-    pub fn max_bytes_read(&self, length: usize) -> usize {
-        length.saturating_mul(self.paths.len() + 1)
+    /// The most work for a value of this length.
+    pub fn max_work(&self, length: usize) -> usize {
+        let paths: usize = self.paths.iter().map(|(_, path)| path.work_per_byte()).sum();
+        length.saturating_mul(work::PARSE + paths)
     }
 
     /// Returns the selected parts of a value.

@@ -11,6 +11,7 @@ use super::path::{PathTarget, resolve_index};
 /// The most nesting levels of a value. The limit is needed because some code processes values
 /// recursively.
 pub(crate) const MAX_DEPTH: usize = 128;
+const MAX_EXCERPT_BYTES: usize = 1024;
 
 /// A validated JSON value as text, without surrounding whitespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,11 +58,6 @@ impl<'a> Json<'a> {
         Ok(Self { text: text.get(begin..end).unwrap_or_default() })
     }
 
-    /// A value from text that is known to be valid.
-    pub(super) fn literal(text: &'a str) -> Self {
-        Self { text }
-    }
-
     /// The text of the value.
     pub fn text(self) -> &'a str {
         self.text
@@ -102,21 +98,24 @@ impl<'a> Json<'a> {
     }
 
     /// The members in the order of their names. The last member with a name counts.
-    pub(crate) fn members_by_name(self) -> impl ExactSizeIterator<Item = (Cow<'a, str>, Json<'a>)> {
-        let member = move |(name, value)| (self.at(name).as_string().unwrap_or_default(), self.at(value));
-        self.member_spans().into_iter().map(member)
+    pub(crate) fn members_by_name(self) -> impl ExactSizeIterator<Item = (String, Json<'a>)> {
+        let (names, members) = self.member_spans();
+        members.into_iter().map(move |(name, value)| (text_at(&names, name).to_owned(), self.at(value)))
     }
 
-    /// Each name at its first position with its last value, sorted by name. A hash map would take several
-    /// times as much memory.
-    fn member_spans(self) -> Vec<(Span, Span)> {
-        let span = |part: Self| {
-            let start = part.text.as_ptr().addr() - self.text.as_ptr().addr();
-            (start as u32, (start + part.text.len()) as u32)
+    /// Each name at its first position with its last value, sorted by name. The spans of the names are in the
+    /// returned text, where they are decoded only once. A hash map would take several times as much memory.
+    fn member_spans(self) -> (String, Vec<(Span, Span)>) {
+        let mut names = String::new();
+        let spans = |(name, value): (Self, Self)| {
+            let name_start = names.len();
+            names.push_str(&name.as_string().unwrap_or_default());
+            let start = value.text.as_ptr().addr() - self.text.as_ptr().addr();
+            ((name_start as u32, names.len() as u32), (start as u32, (start + value.text.len()) as u32))
         };
-        let name = |span| self.at(span).as_string();
-        let mut members: Vec<_> = self.members().map(|(name, value)| (span(name), span(value))).collect();
-        members.sort_unstable_by_key(|member| (name(member.0), member.0));
+        let mut members: Vec<_> = self.members().map(spans).collect();
+        let name = |(start, end): Span| names.as_bytes().get(start as usize..end as usize);
+        members.sort_unstable_by_key(|member| (name(member.0), member.1));
         members.dedup_by(|later, first| {
             let is_same = name(later.0) == name(first.0);
             if is_same {
@@ -124,11 +123,11 @@ impl<'a> Json<'a> {
             }
             is_same
         });
-        members
+        (names, members)
     }
 
-    fn at(self, (start, end): Span) -> Self {
-        Self { text: self.text.get(start as usize..end as usize).unwrap_or("null") }
+    fn at(self, span: Span) -> Self {
+        Self { text: text_at(self.text, span) }
     }
 
     /// The number of nesting levels; 0 for a scalar.
@@ -185,6 +184,15 @@ impl fmt::Debug for Json<'_> {
 /// The start and the end of a part in the text of a value.
 type Span = (u32, u32);
 
+/// The start of a text from a request, for an error. Its escapes would multiply the size of a long one.
+pub(crate) fn excerpt(text: &str) -> &str {
+    text.get(..text.floor_char_boundary(MAX_EXCERPT_BYTES)).unwrap_or_default()
+}
+
+fn text_at(text: &str, (start, end): Span) -> &str {
+    text.get(start as usize..end as usize).unwrap_or("null")
+}
+
 /// The last member with a name counts, as in most JSON parsers.
 impl PathTarget for Json<'_> {
     fn member(self, name: &str) -> Option<Self> {
@@ -202,7 +210,7 @@ impl PathTarget for Json<'_> {
         if self.kind() != Kind::Object {
             return self.elements().any(test);
         }
-        let mut members = self.member_spans();
+        let (_, mut members) = self.member_spans();
         members.sort_unstable();
         members.into_iter().map(|(_, value)| self.at(value)).any(test)
     }

@@ -39,6 +39,7 @@ pub(super) enum PageError {
 }
 
 /// The fields that all page requests have.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent options of a request")]
 pub struct PageScope {
     pub(super) partition: PartitionId,
     /// The first and the last bucket that the partition owns according to the caller's map.
@@ -47,6 +48,8 @@ pub struct PageScope {
     pub(super) reverse: bool,
     pub(super) stale: bool,
     pub(super) count_only: bool,
+    /// Whether a filter or paths apply, whose work can be many times that of a read.
+    pub(super) selects: bool,
     /// How often an item of the page can contain its value.
     pub(super) value_copies: usize,
     /// The reference to the read snapshot, if the page uses one.
@@ -104,6 +107,7 @@ macro_rules! page_request {
                     reverse: self.reverse,
                     stale: self.stale,
                     count_only: self.count_only,
+                    selects: false,
                     value_copies: 1,
                     snapshot: self.snapshot.clone(),
                 }

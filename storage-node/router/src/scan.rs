@@ -159,6 +159,7 @@ pub(super) async fn read_local(
         return Ok(ScanPage::default());
     }
     let scope = PageScope {
+        selects: !request.filter.is_empty() || !request.paths.is_empty(),
         value_copies: value_copies(&request.paths).map_err(LocalError::Failed)?,
         ..request.scope()
     };

@@ -49,8 +49,10 @@ pub(crate) async fn read_page<P: Send + 'static>(
     let clocks = barrier(group, scope.stale || held, deadline).await?;
     let reader = Arc::clone(group);
     let snapshots = Arc::clone(&router.read_snapshots);
-    let is_small =
-        !scope.count_only && scope.snapshot.is_none() && (1..=MAX_INLINE_ITEMS).contains(&scope.limit);
+    let is_small = !scope.count_only
+        && !scope.selects
+        && scope.snapshot.is_none()
+        && (1..=MAX_INLINE_ITEMS).contains(&scope.limit);
     let user = permit.user();
     let read = move |may_block| {
         let group = &*reader;

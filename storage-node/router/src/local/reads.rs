@@ -26,12 +26,12 @@ use crate::operations::deadline_exceeded;
 
 /// A request that waits longer would not follow its partition, and would delay a shutdown.
 const MAX_DELETION_WAIT: Duration = Duration::from_millis(500);
-/// A batch that reads more leaves its worker thread.
+/// A read with more work leaves its worker thread.
 const MAX_INLINE_BYTES: usize = 2 << 20;
 
 /// The values of a batch.
 struct Budget {
-    /// Also those that are not returned.
+    /// Also those that are not returned, and the work of their paths.
     read_bytes: usize,
     /// The room in the response.
     remaining_bytes: usize,
@@ -182,7 +182,7 @@ fn read(
         OperationKind::Batch(batch) => read_batch(batch, engine, owned, clock_ms, now_ms, tier),
         kind => {
             let mut unlimited = Budget { read_bytes: 0, remaining_bytes: usize::MAX };
-            read_single(kind, engine, owned, clock_ms, now_ms, &mut unlimited)
+            read_single(kind, engine, owned, clock_ms, now_ms, tier, &mut unlimited)
         }
     })
 }
@@ -227,7 +227,7 @@ fn read_batch(
             results.push(read_limit_failure(MAX_READ_BYTES, budget.read_bytes as u64).into());
             continue;
         }
-        match read_single(kind, engine, descriptor, clock_ms, now_ms, &mut budget)? {
+        match read_single(kind, engine, descriptor, clock_ms, now_ms, tier, &mut budget)? {
             ReadOutcome::Read(outcome) => results.push(outcome.into()),
             ReadOutcome::Due => return Ok(ReadOutcome::Due),
         }
@@ -241,12 +241,22 @@ fn read_single(
     descriptor: &Descriptor,
     clock_ms: u64,
     now_ms: u64,
+    tier: Tier,
     budget: &mut Budget,
 ) -> StateResult<ReadOutcome<ResultKind>> {
     let key = kind.key().map_or(&[][..], |key| &key[..]);
     Ok(match ReadOutcome::of(read_key(engine, descriptor, key, clock_ms, now_ms)?) {
         ReadOutcome::Read(item) => {
-            budget.read_bytes += item.as_ref().map_or(0, |item| item.value.len());
+            let bytes = item.as_ref().map_or(0, |item| item.value.len());
+            budget.read_bytes += bytes;
+            if let OperationKind::Get(get) = kind
+                && !get.paths.is_empty()
+            {
+                budget.read_bytes += parts::work_of(get, bytes);
+                if tier == Tier::Inline && budget.read_bytes > MAX_INLINE_BYTES {
+                    return Err(StateError::WouldBlock);
+                }
+            }
             ReadOutcome::Read(read_result(kind, item, now_ms, &mut budget.remaining_bytes))
         }
         ReadOutcome::Due => ReadOutcome::Due,

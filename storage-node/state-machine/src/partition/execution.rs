@@ -16,6 +16,7 @@ use placement::Bucket;
 use redis_commands::scripts::ScriptEngine;
 
 pub use self::draft::EffectSize;
+pub(crate) use self::draft::JSON_WORK_PER_BYTE;
 pub use self::evaluator::{Bounds, EvaluatedEntry, Evaluator, PinnedPartition};
 pub use self::meter::{
     Cost, MAX_REHEARSAL_BYTES, MAX_SMALL_MEMORY_BYTES, MAX_WORK_BYTES, METER_REJECTIONS, Tier,

@@ -7,9 +7,8 @@ use proto::v1::{ContentKind, Failure, GetRequest, Item, Reason};
 
 use crate::item::StoredItem;
 
-/// Limit on the bytes that the paths of one read may scan. Each step of a path scans what the step
-/// before it selected.
-const MAX_SCANNED_BYTES: usize = 1 << 30;
+/// Limit on the work of a filter, or of the paths of a read, for one value. It takes a few seconds at most.
+const MAX_VALUE_WORK: usize = 1 << 30;
 
 /// The item as a get requests it. A part of a value may have at most `max_bytes` bytes.
 pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize) -> Result<Item, Failure> {
@@ -24,11 +23,7 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
     match projection {
         None => Ok(item.into_item(key, clock_ms)),
         Some(projection) => {
-            if projection.steps().saturating_mul(item.value.len()) > MAX_SCANNED_BYTES {
-                let message =
-                    "the paths have too many steps for a value of this size: request fewer paths at once";
-                return Err(failure::invalid(message));
-            }
+            check_work(projection.max_work(item.value.len()))?;
             let part = projection.apply(&item.value, max_bytes).map_err(|why| match why {
                 ProjectionError::NotJson(why) => {
                     let message =
@@ -40,6 +35,21 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
             Ok(part_of(item, part).into_item(key, clock_ms))
         }
     }
+}
+
+/// The most work of [`show`] for a value of this length, in addition to its read.
+pub fn work_of(get: &GetRequest, length: usize) -> usize {
+    let projection = projection_of(&get.paths).ok().flatten().filter(|_| !get.without_value);
+    projection.map_or(0, |projection| projection.max_work(length))
+}
+
+/// Rejects a filter or paths that would take too long for one value.
+pub(crate) fn check_work(work: usize) -> Result<(), Failure> {
+    if work > MAX_VALUE_WORK {
+        let message = "the paths have too many steps for a value of this size: request fewer paths at once, or use a shorter filter";
+        return Err(failure::invalid(message));
+    }
+    Ok(())
 }
 
 /// The error of a read whose paths select too much.

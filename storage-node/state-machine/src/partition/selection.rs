@@ -10,6 +10,7 @@ use json::projection::{Projection, ProjectionError};
 use proto::failure;
 use proto::v1::{ContentKind, Failure};
 
+use super::execution::JSON_WORK_PER_BYTE;
 use super::parts;
 use crate::item::StoredItem;
 
@@ -63,7 +64,7 @@ impl Selection {
         self.items += 1;
         let length = item.value.len();
         if let Some(filter) = &self.filter {
-            self.work = self.work.saturating_add(filter.max_bytes_read(length));
+            self.work += checked_bytes(filter.max_work(length))?;
             if !filter.matches(item.visible_value()) {
                 return Ok(None);
             }
@@ -72,7 +73,7 @@ impl Selection {
         let Some(projection) = self.projection.as_ref().filter(|_| item.collection().is_none()) else {
             return Ok(Some(item));
         };
-        self.work = self.work.saturating_add(projection.max_bytes_read(length));
+        self.work += checked_bytes(projection.max_work(length))?;
         Ok(Some(match projection.apply(&item.value, MAX_PAGE_WORK_BYTES) {
             Ok(part) if !part.is_empty() => parts::part_of(item, part),
             Err(why @ ProjectionError::TooLarge(_)) => return Err(parts::too_large(why)),
@@ -81,4 +82,9 @@ impl Selection {
             }
         }))
     }
+}
+
+/// What the work for one value counts for its page.
+fn checked_bytes(work: usize) -> Result<usize, Failure> {
+    parts::check_work(work).map(|()| work / JSON_WORK_PER_BYTE)
 }

@@ -38,7 +38,7 @@ mod items;
 /// The work of finding a record.
 pub(super) const LOOKUP_BYTES: usize = 512;
 /// The work of parsing one byte of JSON.
-pub(super) const JSON_WORK_PER_BYTE: usize = 4;
+pub(crate) const JSON_WORK_PER_BYTE: usize = 4;
 const TREE_NODE_OVERHEAD_BYTES: usize = 24;
 const MESSAGE_OVERHEAD_BYTES: usize = 96;
 /// A smaller value is logged again with a new deadline or a small change. That is cheaper than a read on each replica.

@@ -9,7 +9,6 @@ use proto::v1::{
 };
 use proto::{OperationKind, ResultKind, failure};
 
-use super::draft::JSON_WORK_PER_BYTE;
 use super::meter::{Cost, MeteredResult};
 use super::store::PartitionStore;
 use crate::item::StoredItem;
@@ -86,7 +85,7 @@ impl NativeUnit<'_> {
         }
         let bytes = item.value.len();
         if let Some(projection) = parts::projection_of(&get.paths)? {
-            self.store.meter.charge((JSON_WORK_PER_BYTE + projection.steps()).saturating_mul(bytes))?;
+            self.store.meter.charge(projection.max_work(bytes))?;
             let memory_bytes = get.paths.len().min(MAX_OVERLAPPING_PATHS) * bytes;
             self.store.meter.announce(Cost { work_bytes: 0, memory_bytes })?;
         }

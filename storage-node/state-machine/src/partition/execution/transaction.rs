@@ -14,9 +14,6 @@ use super::draft::JSON_WORK_PER_BYTE;
 use super::meter::{MeteredResult, Stop};
 use super::native::{NativeUnit, version_of};
 
-/// A filter also compares what it parses, digit by digit.
-const FILTER_WORK_PER_BYTE: usize = 16;
-
 impl NativeUnit<'_> {
     /// Evaluates an atomic batch. If it is rolled back, the last result is a failure. REST shows the reads before it.
     pub(crate) fn atomic_batch(&mut self, batch: &BatchRequest) -> MeteredResult<BatchResponse> {
@@ -75,8 +72,7 @@ impl NativeUnit<'_> {
             Some(That::Matches(filter)) => {
                 self.store.meter.charge(JSON_WORK_PER_BYTE * filter.len())?;
                 let filter = Filter::parse(filter).map_err(|why| failure::invalid(why.to_string()))?;
-                let read_bytes = filter.max_bytes_read(value.map_or(0, |value| value.len()));
-                self.store.meter.charge(FILTER_WORK_PER_BYTE.saturating_mul(read_bytes))?;
+                self.store.meter.charge(filter.max_work(value.map_or(0, |value| value.len())))?;
                 value.is_some_and(|value| filter.matches(value))
             }
             None => false,

@@ -307,5 +307,5 @@ fn the_work_of_a_page_is_bounded() {
         assert!(page.last_examined_key > ask.start, "each page makes progress");
         ask.start = [&page.last_examined_key[..], &[0]].concat().into();
     }
-    assert_eq!(pages, 3, "each page reads 8 of them, 16 MiB of work");
+    assert_eq!(pages, 7, "each counts as 5.5 MiB, so a page of 16 MiB examines 3 of them");
 }
