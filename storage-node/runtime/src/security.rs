@@ -8,6 +8,6 @@
 pub mod access;
 mod audit_log;
 mod insecure_clients;
-pub(crate) mod rate_limits;
+pub mod rate_limits;
 pub mod tls;
 pub mod tokens;

@@ -14,7 +14,7 @@ const MAX_BUCKETS: usize = 10_000;
 
 /// The rate limits of all keys. For each bucket, they have the time at which it will be full.
 #[derive(Debug)]
-pub(crate) struct RateLimits<K>(Mutex<HashMap<K, Instant>>);
+pub struct RateLimits<K>(Mutex<HashMap<K, Instant>>);
 
 impl<K> Default for RateLimits<K> {
     fn default() -> Self {
@@ -26,7 +26,7 @@ impl<K: Eq + Hash> RateLimits<K> {
     /// Takes tokens from a bucket that gets `rate` per second. A bucket that is not empty can give more
     /// than it has, so that a large batch is possible, and has to make up for it. If it is empty,
     /// returns the time until it has tokens again.
-    pub(crate) fn take(&self, key: K, rate: u32, tokens: u32, now: Instant) -> Result<(), Duration> {
+    pub fn take(&self, key: K, rate: u32, tokens: u32, now: Instant) -> Result<(), Duration> {
         let mut buckets = self.0.lock();
         if buckets.len() >= MAX_BUCKETS && !buckets.contains_key(&key) {
             buckets.clear();

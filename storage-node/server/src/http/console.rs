@@ -3,12 +3,17 @@
 //! The files are embedded in the binary at build time. They need no user, because the login page is one
 //! of them.
 
+use std::io::{self, Write as _};
+use std::sync::{Arc, OnceLock};
+
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use axum::routing::get;
-use tower_http::compression::CompressionLayer;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 /// The content security policy: nothing loads from other origins, and scripts in stored values do
 /// not run.
@@ -27,22 +32,32 @@ pub struct File {
     pub bytes: &'static [u8],
 }
 
+struct ServedFile {
+    file: File,
+    /// A file is compressed only once. Otherwise a client without credentials could keep all threads busy.
+    gzipped: OnceLock<Option<Bytes>>,
+}
+
 /// Serves these files. Without files, a page says that the console is missing.
 pub(crate) fn router(files: &'static [File]) -> Router {
-    let serve = move |request: Request| std::future::ready(respond(files, request.uri().path()));
+    let files = served(files);
+    let serve = move |request: Request| std::future::ready(respond(&files, &request));
     Router::new()
         .route("/", get(async || Redirect::temporary("/console")))
-        .route("/console", get(serve))
-        .route("/console/", get(serve))
+        .route("/console", get(serve.clone()))
+        .route("/console/", get(serve.clone()))
         .route("/console/{*view}", get(serve))
-        .layer(CompressionLayer::new().gzip(true))
+}
+
+fn served(files: &[File]) -> Arc<[ServedFile]> {
+    files.iter().map(|file| ServedFile { file: *file, gzipped: OnceLock::new() }).collect()
 }
 
 /// Returns the file with this path, and the page for the URL of any view.
-fn respond(files: &[File], path: &str) -> Response {
-    let named = |name: &str| files.iter().find(|file| file.name == name);
-    let name = path.strip_prefix("/console/").unwrap_or_default();
-    let Some(file) = named(name).or_else(|| named("index.html")) else {
+fn respond(files: &[ServedFile], request: &Request) -> Response {
+    let named = |name: &str| files.iter().find(|served| served.file.name == name);
+    let name = request.uri().path().strip_prefix("/console/").unwrap_or_default();
+    let Some(ServedFile { file, gzipped }) = named(name).or_else(|| named("index.html")) else {
         return (StatusCode::NOT_FOUND, Html(NOT_BUILT_PAGE)).into_response();
     };
     let media = match file.name.rsplit_once('.') {
@@ -58,19 +73,43 @@ fn respond(files: &[File], path: &str) -> Response {
         // The file names stay the same in the next version, so browsers must revalidate.
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
         (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+        (header::VARY, HeaderValue::from_static("accept-encoding")),
     ];
-    (headers, file.bytes).into_response()
+    match accepts_gzip(request).then(|| gzipped.get_or_init(|| gzip(file.bytes).ok())) {
+        Some(Some(bytes)) => (headers, [(header::CONTENT_ENCODING, "gzip")], bytes.clone()).into_response(),
+        _ => (headers, file.bytes).into_response(),
+    }
+}
+
+/// A client that gives gzip a weight gets the plain file, which every client accepts.
+fn accepts_gzip(request: &Request) -> bool {
+    let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+    accepted.is_some_and(|accepted| accepted.split(',').any(|encoding| encoding.trim() == "gzip"))
+}
+
+fn gzip(bytes: &[u8]) -> io::Result<Bytes> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(bytes)?;
+    encoder.finish().map(Bytes::from)
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::body::{Body, to_bytes};
+    use flate2::read::GzDecoder;
+
     use super::*;
 
     const FILES: &[File] =
         &[File { name: "index.html", bytes: b"page" }, File { name: "console.js", bytes: b"script" }];
 
+    fn get(files: &[ServedFile], path: &str, encodings: &str) -> Response {
+        let request = Request::get(path).header(header::ACCEPT_ENCODING, encodings);
+        respond(files, &request.body(Body::empty()).unwrap())
+    }
+
     fn media(files: &[File], path: &str) -> (StatusCode, String) {
-        let response = respond(files, path);
+        let response = get(&served(files), path, "");
         let media = response.headers()[header::CONTENT_TYPE].to_str().unwrap().to_owned();
         (response.status(), media)
     }
@@ -82,5 +121,17 @@ mod tests {
         }
         assert_eq!(media(FILES, "/console/console.js").1, "text/javascript; charset=utf-8");
         assert_eq!(media(&[], "/console").0, StatusCode::NOT_FOUND);
+    }
+
+    #[tokio::test]
+    async fn a_file_is_compressed_once() {
+        let files = served(FILES);
+        let body = async |encodings| {
+            to_bytes(get(&files, "/console/console.js", encodings).into_body(), usize::MAX).await.unwrap()
+        };
+        assert_eq!(body("br, gzip;q=0").await, "script");
+        let first = body("br, gzip").await;
+        assert_eq!(io::read_to_string(GzDecoder::new(&first[..])).unwrap(), "script");
+        assert_eq!(body("gzip").await.as_ptr(), first.as_ptr());
     }
 }

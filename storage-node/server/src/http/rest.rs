@@ -53,6 +53,7 @@ mod patch;
 pub(crate) mod problem;
 pub(crate) mod range;
 pub(crate) mod sessions;
+mod short_errors;
 pub(crate) mod stats;
 pub(crate) mod tables;
 pub mod url;

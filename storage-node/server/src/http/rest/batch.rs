@@ -23,6 +23,7 @@ use utoipa_axum::routes;
 use super::api_docs::{Atomic, BatchProblems, IdempotencyKeyHeader, ProblemView, Ttl};
 use super::body::{self, Media};
 use super::problem::{Kind, Problem};
+use super::short_errors;
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, Encoding};
 use super::{Api, ApiResult, idempotency, json};
@@ -437,7 +438,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
                 let mut names = std::collections::HashSet::new();
                 while let Some((key, value)) = map.next_entry::<String, &RawValue>()? {
                     if !names.insert(key.clone()) {
-                        return Err(serde::de::Error::custom(format!("duplicate key {key:?}")));
+                        let message = short_errors::shortened(format_args!("duplicate key {key:?}"));
+                        return Err(serde::de::Error::custom(message));
                     }
                     pairs.push((key, value));
                 }

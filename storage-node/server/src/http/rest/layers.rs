@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
@@ -16,7 +16,8 @@ use http_body_util::BodyExt as _;
 use proto::v1::Reason;
 use runtime::config::CorsOrigins;
 use runtime::observability::traces;
-use runtime::seams::random;
+use runtime::seams::{clock, random};
+use runtime::security::rate_limits::RateLimits;
 use tower_http::compression::CompressionLayer;
 use tower_http::cors::{AllowOrigin, CorsLayer, ExposeHeaders};
 
@@ -28,6 +29,9 @@ use crate::http::session;
 /// The header with the request ID, which also appears in the logs.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const MAX_ID_LEN: usize = 128;
+/// The failed requests that are logged in a second. A client without credentials can cause them.
+const MAX_LOG_RATE: u32 = 10;
+const MAX_LOGGED_PATH_BYTES: usize = 256;
 /// The memory of a gzip compressor.
 const COMPRESSOR_BYTES: usize = 384 << 10;
 
@@ -48,20 +52,25 @@ pub(crate) fn with_middleware(router: Router, origins: &CorsOrigins) -> Router {
             }
         }))
         .layer(cors(origins))
-        .layer(middleware::from_fn(with_request_id))
+        .layer(middleware::from_fn_with_state(Arc::default(), with_request_id))
 }
 
 /// Adds a request ID to the request, unless it has a valid one, and copies the ID to the response.
-async fn with_request_id(mut request: Request, next: Next) -> Response {
+async fn with_request_id(
+    State(log_rate): State<Arc<RateLimits<()>>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let id = valid_id(request.headers()).unwrap_or_else(|| {
         let random = format!("{:016x}", random::next_u64());
         HeaderValue::from_str(&random).unwrap_or(HeaderValue::from_static("none"))
     });
     request.headers_mut().insert(REQUEST_ID, id.clone());
     let method = request.method().clone();
-    let path = request.uri().path().to_owned();
+    let path = request.uri().path();
+    let path = path.get(..path.floor_char_boundary(MAX_LOGGED_PATH_BYTES)).unwrap_or_default().to_owned();
     let mut response = next.run(request).await;
-    if response.status().is_server_error() {
+    if response.status().is_server_error() && log_rate.take((), MAX_LOG_RATE, 1, clock::now()).is_ok() {
         tracing::warn!(id = ?id, %method, path, status = response.status().as_u16(), "an HTTP request failed");
     }
     response.headers_mut().insert(REQUEST_ID, id);

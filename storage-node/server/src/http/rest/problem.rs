@@ -15,6 +15,7 @@ pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
 
 /// REST clients do not follow redirects between nodes. They retry after this time.
 const REDIRECT_DELAY_MS: u64 = 100;
+const MAX_DETAIL_BYTES: usize = 16 << 10;
 
 /// An error response.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,13 +33,10 @@ pub struct Problem {
 impl Problem {
     /// Creates a problem of a type, with a sentence about this occurrence.
     pub(crate) fn new(kind: impl Into<Kind>, detail: impl Into<String>) -> Self {
-        Self {
-            kind: kind.into(),
-            detail: detail.into(),
-            members: Map::new(),
-            serialized_member: None,
-            retry_after_ms: None,
-        }
+        // A detail may repeat a part of the request.
+        let mut detail = detail.into();
+        detail.truncate(detail.floor_char_boundary(MAX_DETAIL_BYTES));
+        Self { kind: kind.into(), detail, members: Map::new(), serialized_member: None, retry_after_ms: None }
     }
 
     /// The request is invalid.

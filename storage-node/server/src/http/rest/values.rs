@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 use views::{is_binary, key_members, seconds};
 
 use super::problem::{Kind, Problem};
+use super::short_errors;
 use super::url::Query;
 
 /// The maximum time to live, 100 years. A larger number is probably in the wrong unit.
@@ -179,7 +180,7 @@ pub(crate) fn read_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Pro
     }
     let text = std::str::from_utf8(body)
         .map_err(|error| Problem::new(Kind::InvalidJson, format!("the body is not UTF-8: {error}")))?;
-    serde_json::from_str(text).map_err(bad_json)
+    short_errors::from_str(text).map_err(bad_json)
 }
 
 fn bad_json(error: serde_json::Error) -> Problem {
