@@ -49,6 +49,9 @@ const MAX_SECRET_BYTES: usize = 1024;
 /// How long a stream of operations lasts with a secret that is not the newest one of its user.
 const PREVIOUS_SECRET_STREAM_DURATION: Duration = Duration::from_secs(10);
 
+/// The key of a password, and a network from which it has come. Each password also has an entry without one.
+type PasswordUse = ([u8; 32], Option<IpAddr>);
+
 /// Whether secrets can be read on the way, and the client's certificate. Each connection has one.
 #[derive(Debug, Default)]
 pub struct Transport {
@@ -126,7 +129,7 @@ pub struct AccessControl {
     refusals: Mutex<Refusals>,
     /// The passwords that were correct or are being checked, by a hash of the password and the stored
     /// hash. So a client that connects again or authenticates each request does not wait.
-    passwords: Mutex<HashMap<[u8; 32], Arc<OnceCell<bool>>>>,
+    passwords: Mutex<HashMap<PasswordUse, Arc<OnceCell<bool>>>>,
     /// Makes the hashes in memory useless elsewhere.
     salt: [u8; 16],
     /// Whether this node has received the users since its start.
@@ -401,28 +404,29 @@ impl AccessControl {
         if let Some(credential) = credentials.iter().find(has_digest) {
             return Ok(caller(credential));
         }
+        // A host usually has all IPv6 addresses of a /64 network.
+        let network = transport.client.map(|client| match client {
+            IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
+            v4 @ IpAddr::V4(_) => v4,
+        });
         let passwords = credentials.iter().filter_map(|credential| match &credential.kind {
             Some(Kind::PasswordArgon2id(hash)) => Some((credential, hash, self.password_key(secret, hash))),
             _ => None,
         });
         let mut passwords: Vec<_> = passwords.collect();
+        // A password from another network counts too. Otherwise a client could guess at any rate.
         let is_new = {
             let checks = self.passwords.lock();
-            passwords.sort_by_key(|(_, _, key)| !checks.contains_key(key));
-            passwords.first().is_none_or(|(_, _, key)| !checks.contains_key(key))
+            passwords.sort_by_key(|(_, _, key)| !checks.contains_key(&(*key, None)));
+            passwords.first().is_none_or(|(_, _, key)| !checks.contains_key(&(*key, network)))
         };
         if is_new {
-            // A host usually has all IPv6 addresses of a /64 network.
-            let network = transport.client.map(|client| match client {
-                IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
-                v4 @ IpAddr::V4(_) => v4,
-            });
             let taken = self.logins.take(network, MAX_LOGIN_RATE, 1, clock::now());
             let message = "too many logins from this address: try again later";
             taken.map_err(|_| Failure::new(Reason::TooManyLogins, message))?;
         }
         for (credential, hash, key) in passwords {
-            if self.check_password(key, secret, hash).await? {
+            if self.check_password(key, network, secret, hash).await? {
                 return Ok(caller(credential));
             }
         }
@@ -444,7 +448,13 @@ impl AccessControl {
     }
 
     /// Checks a password once for all clients that log in with it at the same time.
-    async fn check_password(&self, key: [u8; 32], password: &str, hash: &str) -> Result<bool, Failure> {
+    async fn check_password(
+        &self,
+        key: [u8; 32],
+        network: Option<IpAddr>,
+        password: &str,
+        hash: &str,
+    ) -> Result<bool, Failure> {
         let check = {
             let mut checks = self.passwords.lock();
             if checks.len() >= MAX_PASSWORDS {
@@ -453,11 +463,15 @@ impl AccessControl {
             if checks.len() >= MAX_PASSWORDS {
                 checks.clear();
             }
-            Arc::clone(checks.entry(key).or_default())
+            let check = Arc::clone(checks.entry((key, None)).or_default());
+            checks.insert((key, network), Arc::clone(&check));
+            check
         };
         let result = check.get_or_try_init(|| self.verify_password(password, hash)).await.copied();
         if result != Ok(true) {
-            self.passwords.lock().remove(&key);
+            let mut checks = self.passwords.lock();
+            checks.remove(&(key, None));
+            checks.remove(&(key, network));
         }
         result
     }
@@ -549,6 +563,15 @@ mod tests {
             let result = access.authenticate(Protocol::Grpc, &local, name, secret).await;
             assert_eq!(result, Err(failure::wrong_credentials()));
         }
+        let guesser = Some(IpAddr::from([127, 0, 0, 2]));
+        access.logins.take(guesser, MAX_LOGIN_RATE, u32::from(u16::MAX), clock::now()).unwrap();
+        let guess =
+            access.authenticate(Protocol::Grpc, &Transport::new(guesser), "ann", "long password").await;
+        assert_eq!(
+            guess.unwrap_err().reason(),
+            Reason::TooManyLogins,
+            "a known password is limited elsewhere"
+        );
         let remote = Transport::new(Some([10, 0, 0, 1].into()));
         let plain = access.authenticate(Protocol::Grpc, &remote, "ann", "token").await;
         assert_eq!(plain, Err(failure::tls_required()));
