@@ -22,6 +22,11 @@ pub struct StoreUrl(Url);
 pub struct BadStoreUrl;
 
 impl StoreUrl {
+    /// Whether each node reaches the store through a mount of its own.
+    pub fn is_folder(&self) -> bool {
+        self.0.scheme() == "file"
+    }
+
     /// The URL without options.
     pub fn location(&self) -> Url {
         let mut url = self.0.clone();
