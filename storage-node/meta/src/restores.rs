@@ -16,7 +16,7 @@ use internal::{DropTable, MetaDone, RestoreTable, ShowTable};
 use placement::{NodeId, NodeState, TableId, TableName};
 use proto::v1::cluster_event::Kind;
 use proto::v1::index_status::State;
-use proto::v1::{BackupSource, RestoreProgress, TableEntry, TableRestore};
+use proto::v1::{BackupSource, RestoreProgress, TableEntry, TableRestore, backup_job};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
@@ -93,6 +93,12 @@ impl MetaState {
             None => Ok(()),
         }
     }
+}
+
+/// Whether the running restore of the cluster has yet to create a table. A new table would take its name.
+pub fn awaits_cluster_restore(state: &MetaState, name: &TableName) -> bool {
+    let job = state.running_job().filter(|job| job.kind() == backup_job::Kind::ClusterRestore);
+    job.is_some_and(|job| job.tables.iter().any(|table| table.name == name.as_str() && table.started_ms == 0))
 }
 
 /// Whether two restores ask for the same state. The newest state can have advanced between them.

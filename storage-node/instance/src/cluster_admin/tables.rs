@@ -99,6 +99,9 @@ impl Tables {
                 };
                 self.meta.propose(Command::CreateTable(same)).await?
             }
+            None if restores::awaits_cluster_restore(&state, &name) => {
+                return Err(failure::not_ready(format!("table {name} is being restored with the cluster")));
+            }
             None => {
                 self.meta.wait_for_reports(&state, clock::now() + ALIVE_TIMEOUT).await;
                 self.meta

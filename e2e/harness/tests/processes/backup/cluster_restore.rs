@@ -36,6 +36,14 @@ async fn a_new_cluster_gets_everything_from_a_backup() -> anyhow::Result<()> {
     let init = ["cluster", "init", "--restore", &url];
     // The tables need three replicas, so the restore waits for the other nodes.
     let join = async {
+        until("the restore waits", async || {
+            let events = trilith(&first, &["cluster", "events"]).await?.success()?;
+            ensure!(events.contains("restore of the cluster has started"), "{events}");
+            Ok(())
+        })
+        .await?;
+        let create = trilith(&first, &["table", "create", "orders", "--timeout", "2s"]).await?;
+        ensure!(create.stderr.contains("is being restored with the cluster"), "{}", create.stderr);
         for node in 1..cluster.node_count() {
             until("the node joins", async || cluster.join(node, 0).await).await?;
         }
