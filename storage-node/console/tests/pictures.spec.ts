@@ -1,13 +1,13 @@
 // Takes the screenshots for the README and `docs/operating/console.md`: a healthy cluster under load, an incident, and the loss of the
 // majority. It takes four minutes: `CONSOLE_PICTURES=FOLDER make test-console WIDTHS=wide ARGS=pictures`.
-// `ARGS='pictures --grep README'` takes only the picture of the healthy cluster. It needs an idle machine.
+// `ARGS='pictures --grep README'` takes only the picture of the README. The others need an idle machine.
 
 import { mkdirSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 
 import { expect, type Page, test } from '@playwright/test';
 
-import { flushTable, killNode, pidOf, repairNodes, setDiskHangs, urlOf } from './cluster';
+import { flushTable, killNode, pidOf, repairNodes, setDiskHangs, startCluster, trilith, urlOf } from './cluster';
 import { awaitHealthy, open, startLoad, takePicture } from './page';
 
 const TABLES = { orders: 3, products: 1, sessions: 1 };
@@ -71,7 +71,7 @@ test.beforeAll(async ({ browser }) => {
 test.afterAll(() => stopLoad());
 test.afterEach(repairNodes);
 
-test('a healthy cluster, for the README', async ({ page }) => {
+test('a healthy cluster', async ({ page }) => {
   await setTimeout(HISTORY_MS);
   await awaitHealthy(page);
   await take(page, 'healthy', '/', { ...WIDE, height: 728 }, 'Throughput by node');
@@ -118,4 +118,22 @@ test('data, settings and rebalancing', async ({ page }) => {
   repairNodes();
   await expect(page.getByRole('status')).toContainText('Not balanced; 3 nodes');
   await take(page, 'rebalancing', '/rebalancing', { ...WIDE, height: 600 }, 'Start rebalancing');
+});
+
+test('a cluster that has grown to six nodes, for the README', async ({ page }) => {
+  const offset = 8_300;
+  const added = ['node-4', 'node-5', 'node-6'];
+  const { data, stop } = await startCluster(offset, ['--nodes', '6']);
+  try {
+    for (const node of added) trilith(data, 'node', 'drain', node, '--wait');
+    trilith(data, 'table', 'create', 'carts', '--partitions', '23');
+    for (const node of added) trilith(data, 'node', 'undrain', node);
+    await page.setViewportSize({ ...WIDE, height: 440 });
+    await page.goto(`${urlOf(1, offset)}/console/rebalancing`);
+    await expect(page.getByText(/moves would balance the cluster/)).toBeVisible();
+    await expect(page.getByText('Healthy')).toBeVisible();
+    await takePicture(page, 'scale-out');
+  } finally {
+    await stop();
+  }
 });
