@@ -55,6 +55,7 @@ pub use reply::Reply;
 pub use sort::sort_target;
 pub use spec::{Command, Spec};
 pub use store::{COPIED_BYTES_PER_WORK, Item, Kind, Store};
+pub use transfer::INCOMPLETE_MS;
 
 /// The commands of all types.
 const COMMANDS: [&[Command]; 15] = [

@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[Command] = &[
 
 const KINDS: [Kind; 5] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
 /// The expiry times of collections whose last part is missing.
-const INCOMPLETE_MS: Range<u64> = 222_000_000_000_000..222_000_000_000_000 + (1 << 32);
+pub const INCOMPLETE_MS: Range<u64> = 222_000_000_000_000..222_000_000_000_000 + (1 << 32);
 /// A reply ends before the element with which it would need more memory than this, unless that is its first one.
 const MAX_PART_BYTES: usize = 4 << 20;
 

@@ -16,6 +16,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use placement::{Bucket, PartitionId, Replica};
 use proto::v1::{Item, TableRestore};
+use redis_commands::INCOMPLETE_MS;
 
 use super::descriptor::Descriptor;
 use super::progress::Progress;
@@ -74,16 +75,17 @@ pub fn restored_item(
     }
     let content = item.content();
     let deadline_ms = item.expires_at_ms.unwrap_or_default();
-    let expires_at_ms = if deadline_ms == 0 || !restore.test.is_empty() {
-        deadline_ms
-    } else if is_due(deadline_ms, clock_ms) && !content.is_collection() {
-        return None;
-    } else {
-        // The item keeps the time to live that it had at the moment of the backup. An expired collection
-        // is restored too, because a later change can extend its deadline and has only the changed tree nodes.
-        // Otherwise it is due from the start: no client sees it, and expiry removes it.
-        restore.started_ms.saturating_add(deadline_ms.saturating_sub(clock_ms))
-    };
+    let expires_at_ms =
+        if deadline_ms == 0 || INCOMPLETE_MS.contains(&deadline_ms) || !restore.test.is_empty() {
+            deadline_ms
+        } else if is_due(deadline_ms, clock_ms) && !content.is_collection() {
+            return None;
+        } else {
+            // The item keeps the time to live that it had at the moment of the backup. An expired collection
+            // is restored too, because a later change can extend its deadline and has only the changed tree nodes.
+            // Otherwise it is due from the start: no client sees it, and expiry removes it.
+            restore.started_ms.saturating_add(deadline_ms.saturating_sub(clock_ms))
+        };
     let expiry = (expires_at_ms > 0).then(|| keys::expiry(owned.table, bucket, expires_at_ms, &item.key));
     let key = owned.item_record(bucket, &item.key);
     let stored = StoredItem { version: item.version, expires_at_ms, content, value: item.value };

@@ -68,6 +68,7 @@ fn expired_items_and_keys_outside_of_the_range_are_left_out() {
     assert_eq!(deadline(SAVED_MS, &all), None);
     assert_eq!(deadline(SAVED_MS + 1, &all), Some(STARTED_MS + 1));
     assert_eq!(deadline(u64::MAX, &all), Some(u64::MAX));
+    assert_eq!(deadline(INCOMPLETE_MS.start, &all), Some(INCOMPLETE_MS.start), "it marks an import");
     assert_eq!(deadline(0, &restore("key", "key0")), Some(0));
     assert_eq!(deadline(0, &restore("key0", "")), None);
     assert_eq!(deadline(0, &restore("a", "key")), None, "the end is not included");
