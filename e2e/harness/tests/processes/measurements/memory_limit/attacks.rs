@@ -72,6 +72,10 @@ fn without_user() -> Vec<Attack> {
         attack("HTTP, no user: long headers", Port::Http, 9000, |_| {
             raw(format!("GET / HTTP/1.1\r\nX: {}", "x".repeat(31 << 10)))
         }),
+        attack("HTTP, no user: compressed files of the console", Port::Http, 50, |_| {
+            raw("GET /console/console.js HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: gzip\r\n\r\n"
+                .repeat(100))
+        }),
         attack("Redis, no user: wrong passwords", Port::Redis, 1000, |_| {
             raw(repeated(10, |n| format!("AUTH bob wrong-{n}\r\n")))
         }),
@@ -112,11 +116,16 @@ fn over_grpc() -> Vec<Attack> {
         }),
         attack("gRPC: unread scans", Port::Grpc, 50, |user| unary("KV/Scan", user, &ScanRequest::default())),
         attack("gRPC: filters on a large array", Port::Grpc, 20, |user| {
+            let filter = format!("$[*] in {}", array_of("1", 4_000));
             unary(
                 "KV/Scan",
                 user,
-                &ScanRequest { prefix: "array".into(), filter: "$[*] == 1".to_owned(), ..Default::default() },
+                &ScanRequest { prefix: "array".into(), filter, limit: 1, ..Default::default() },
             )
+        }),
+        attack("gRPC: paths into a large array", Port::Grpc, 4, |user| {
+            let paths = (0..6).map(|number| format!("$[*].a{number}")).collect();
+            unary("KV/Get", user, &GetRequest { key: "array".into(), paths, ..Default::default() })
         }),
         attack("gRPC: short scans over large values", Port::Grpc, 4, |user| {
             unary(
@@ -154,6 +163,9 @@ fn over_http() -> Vec<Attack> {
     vec![
         attack("HTTP: a batch of small operations", Port::Http, 20, |user| {
             http(user, "POST /api/v1/kv/batch", "", &array_of(r#"{"op":"get"}"#, 30 * MIB))
+        }),
+        attack("HTTP: a long string in an error", Port::Http, 4, |user| {
+            http(user, "POST /api/v1/kv/batch", "", &format!("\"{}\"", "\x7f".repeat(30 * MIB)))
         }),
         attack("HTTP: unread batches", Port::Http, 30, |user| {
             http(user, "POST /api/v1/kv/batch", "", &array_of(r#"{"op":"get","key":"large-0"}"#, 100))
