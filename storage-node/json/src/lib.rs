@@ -8,6 +8,7 @@ mod equal;
 pub mod filter;
 pub mod json_patch;
 pub mod merge_patch;
+mod model;
 mod number;
 pub mod patch;
 pub mod path;

@@ -11,6 +11,8 @@ use jsonschema::{Draft, PatternOptions, Validator};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use super::model;
+use super::pointer::Pointer;
 use super::text::Json;
 use super::tree::{ELEMENT_BYTES, MAX_TREE_BYTES, MEMBER_BYTES, OBJECT_BYTES};
 use super::unique_items::UniqueItems;
@@ -64,17 +66,23 @@ impl Schema {
             return Err(format!("the schema has {} bytes; the limit is {MAX_SCHEMA_BYTES}", bytes.len()));
         }
         let json = Json::parse(bytes).map_err(|why| format!("the schema is not JSON: {why}"))?;
-        let schema: Value =
-            serde_json::from_str(json.text()).map_err(|why| format!("the schema is not JSON: {why}"))?;
+        let mut schema = model::parse(json).map_err(|why| format!("the schema is not JSON: {why}"))?;
+        // References must resolve in this schema, also if it has the id of one that the validator knows.
+        if let Some(keywords) = schema.as_object_mut() {
+            keywords.retain(|name, value| !(matches!(name.as_str(), "$id" | "id") && value.is_string()));
+        }
         if !matches!(schema, Value::Object(_) | Value::Bool(_)) {
             return Err("a schema must be an object, true or false".to_owned());
         }
         let mut measure = SizeCheck { root: &schema, known: HashMap::new(), expanding: Vec::new(), depth: 0 };
-        let Size { parts, passes, copied_bytes, .. } = measure.size(&schema, Members::RootKeywords)?;
+        let Size { parts, passes, copied_bytes, .. } = measure.size(&schema, Members::Keywords)?;
         let patterns = patterns_of(&schema);
         let pattern_bytes = MAX_PATTERN_BYTES.min(MAX_ALL_PATTERNS_BYTES / patterns.len().max(1));
         let validator = jsonschema::options()
             .with_draft(draft_of(&schema)?)
+            // The older drafts would parse strings, which no estimate counts.
+            .should_validate_formats(false)
+            .without_content_media_type_support("application/json")
             .with_pattern_options(
                 PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(DFA_CACHE_BYTES),
             )
@@ -119,7 +127,7 @@ impl Schema {
         if bytes > MAX_TREE_BYTES {
             return Err("the value has too many parts to be checked against the schema".to_owned());
         }
-        let value: Value = serde_json::from_str(value.text())
+        let value = model::parse(value)
             .map_err(|why| format!("the value cannot be checked against the schema: {why}"))?;
         let _turn = self.turn.as_ref().map(Mutex::lock);
         // The error of `anyOf` has those of all alternatives, each with a copy of its part of the value.
@@ -250,8 +258,6 @@ struct Size {
 /// The meaning of the members of an object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Members {
-    /// Keywords of the root schema.
-    RootKeywords,
     Keywords,
     /// Schemas with user-defined names.
     Schemas,
@@ -274,11 +280,11 @@ impl<'a> SizeCheck<'a> {
                 for (name, member) in named {
                     let inner = match members {
                         Members::Schemas | Members::Properties => self.size(member, Members::Keywords)?,
-                        Members::Keywords | Members::RootKeywords => self.keyword(name, member, members)?,
+                        Members::Keywords => self.keyword(name, member)?,
                     };
                     size.add(inner, members);
                 }
-                if matches!(members, Members::Keywords | Members::RootKeywords) {
+                if members == Members::Keywords {
                     // Such a keyword evaluates the others again.
                     let is_repeated = named.keys().any(|name| name.starts_with("unevaluated"));
                     let factor = 1 + usize::from(is_repeated);
@@ -304,7 +310,7 @@ impl<'a> SizeCheck<'a> {
         Ok(Size { levels: size.levels + 1, ..size })
     }
 
-    fn keyword(&mut self, name: &str, member: &'a Value, members: Members) -> Result<Size, String> {
+    fn keyword(&mut self, name: &str, member: &'a Value) -> Result<Size, String> {
         match (name, member) {
             // These keywords contain data, not schemas.
             ("enum", Value::Array(values)) => Ok(Size {
@@ -322,9 +328,7 @@ impl<'a> SizeCheck<'a> {
             ("$dynamicRef" | "$recursiveRef", Value::String(_)) => {
                 Err(format!("{name} is not supported: use $ref"))
             }
-            ("$id" | "id", Value::String(_)) if members != Members::RootKeywords => {
-                Err("$id is allowed only in the root schema".to_owned())
-            }
+            ("$id" | "id", Value::String(_)) => Err("$id is allowed only in the root schema".to_owned()),
             _ => self.size(member, Members::Keywords),
         }
     }
@@ -349,6 +353,8 @@ impl<'a> SizeCheck<'a> {
             return Err(format!("$ref {target:?} is recursive, which is not supported"));
         }
         let decoded = percent_encoding::percent_decode_str(pointer).decode_utf8_lossy();
+        // The validator resolves the reference itself. With an invalid escape, it could find another part.
+        Pointer::parse(&decoded).map_err(|why| format!("$ref {target:?} is invalid: {why}"))?;
         let root = self.root;
         let found = root.pointer(&decoded).ok_or_else(|| format!("$ref {target:?} does not exist"))?;
         self.expanding.push(target);
@@ -390,6 +396,26 @@ mod tests {
 
     fn parse_error(schema: &str) -> String {
         Schema::parse(schema.as_bytes()).expect_err(schema)
+    }
+
+    #[test]
+    fn no_string_is_parsed_again() {
+        let hidden = r#"{"$serde_json::private::RawValue": "{\"age\": 1}"}"#;
+        assert!(check(r#"{"required": ["age"]}"#, hidden).is_err());
+        let draft_7 = r#"{"$schema": "http://json-schema.org/draft-07/schema#",
+                          "contentMediaType": "application/json", "format": "regex"}"#;
+        assert_eq!(check(draft_7, r#""[""#), Ok(()));
+    }
+
+    #[test]
+    fn the_validator_finds_the_part_that_was_measured() {
+        for target in ["#/default/~~1", "#/default/%7E~1"] {
+            let schema = json!({"default": {"~/": true, "~~1": {"$ref": "#"}}, "$ref": target});
+            assert!(parse_error(&schema.to_string()).contains("invalid escape"));
+        }
+        let with_known_id = r##"{"$id": "https://json-schema.org/draft/2020-12/schema",
+                                 "properties": {"definitions": false}, "$ref": "#/properties/definitions"}"##;
+        assert!(check(with_known_id, "{}").is_err());
     }
 
     #[test]
