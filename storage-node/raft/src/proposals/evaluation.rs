@@ -212,9 +212,10 @@ impl EvaluationDriver {
             }
             let began = clock::now();
             let outcome;
-            (outcome, job) = match tier {
-                Tier::Inline => (job.run(), job),
-                _ => threads::blocking(move || (job.run(), job)).await,
+            // The thread keeps the memory, because it goes on if the replica stops.
+            (outcome, job, memory) = match tier {
+                Tier::Inline => (job.run(), job, memory),
+                _ => threads::blocking(move || (job.run(), job, memory)).await,
             };
             let took = began.elapsed();
             // An evaluation ends with the write that has made it late. Of many short ones, that is a fair sample.
