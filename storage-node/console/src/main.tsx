@@ -3,6 +3,7 @@
 import { render } from 'preact';
 import { useState } from 'preact/hooks';
 import { Link, Route, Router, Switch, useLocation } from 'wouter-preact';
+import { useSearch } from 'wouter-preact/use-browser-location';
 
 import { ClusterProvider, Connection, useHealth, useMay, useStatus } from './parts/cluster';
 import { Palette, useShortcuts } from './parts/palette';
@@ -36,6 +37,9 @@ const MENU = [
   { to: '/settings', name: 'Settings' },
 ];
 
+/** The router decodes the query before it parses it. The key `a%40b` would then select the key `a@b`. */
+const useEncodedSearch = () => useSearch().replaceAll('%', '%25');
+
 function Console() {
   const { session, login, setLogin, loggedIn } = useSession();
   if (login !== 'hidden') {
@@ -46,7 +50,7 @@ function Console() {
     );
   }
   return (
-    <Router base="/console">
+    <Router base="/console" searchHook={useEncodedSearch}>
       <ClusterProvider session={session}>
         <Shell user={session && <User session={session} openLogin={() => setLogin('chosen')} />} />
       </ClusterProvider>

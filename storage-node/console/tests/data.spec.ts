@@ -24,6 +24,15 @@ test('next and previous page', async ({ page }) => {
   await expect(page.getByRole('button', { name: 'k000' })).toBeVisible();
 });
 
+test('a key with a percent sign opens itself', async ({ page }) => {
+  const table = await createTable(page);
+  await page.request.post(`${urlOf(1)}/api/v1/tables/${table}/kv/batch`, { data: { 'ann%40x': 'escaped', 'ann@x': 'plain' } });
+  await open(page, `/tables/${table}/data`);
+  const opened = page.waitForRequest((request) => /key=ann|kv\/ann/.test(request.url()));
+  await page.getByRole('button', { name: 'ann%40x' }).click();
+  expect((await opened).url()).toContain('ann%2540x');
+});
+
 test('a search has an address, which also selects the item', async ({ page }) => {
   const table = await createTable(page);
   for (const age of [17, 18, 40]) await put(page, table, `user:${age}`, { age });
