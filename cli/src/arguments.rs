@@ -18,7 +18,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Nodes to connect to, tried in this order. Repeat the flag or separate them with commas.
+    /// Nodes to connect to; any of them may be tried first. Repeat the flag or separate them with commas.
     /// `unix:PATH` is the `admin.sock` in the data folder of a node, which forwards all requests.
     /// Without it, `TRILITH_ENDPOINT` and a login, commands use the default ports of this machine,
     /// or the `admin.sock` of a running `trilith dev --security …` in ./.trilith
