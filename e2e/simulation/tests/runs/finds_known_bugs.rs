@@ -79,7 +79,7 @@ fn finds_retries_that_are_applied_twice() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_moment_without_its_second_confirmation() -> anyhow::Result<()> {
-    is_found("unconfirmed-moment", 3, 10)
+    is_found("unconfirmed-moment", 16, 40)
 }
 
 #[test]
