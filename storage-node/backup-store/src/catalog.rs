@@ -189,14 +189,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Checks that the files of an increment exist.
-    pub async fn check_changes(&self, files: &[BackupFile]) -> Result<(), BackupError> {
-        for file in files {
-            self.store.size(&file.path).await?;
-        }
-        Ok(())
-    }
-
     /// Whether there are drafts. Without a running backup, they are those of failed ones.
     pub async fn has_drafts(&self) -> Result<bool, BackupError> {
         Ok(!self.store.list(DRAFTS).await?.is_empty())

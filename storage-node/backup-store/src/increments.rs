@@ -118,6 +118,12 @@ impl Catalog {
         self.read_message(&increment_path(number), |found: &BackupIncrement| found.number == number).await
     }
 
+    /// Whether the increment is missing that precedes the one of this [`changes_path`].
+    pub async fn lacks_previous_increment(&self, changes_path: &str) -> Result<bool, BackupError> {
+        let Some((number @ 2.., _)) = parse_path(changes_path) else { return Ok(false) };
+        Ok(!self.store().exists(&increment_path(number - 1)).await?)
+    }
+
     /// Adds the next increment. Fails if there is already one with this number.
     pub async fn add_increment(&self, increment: &BackupIncrement) -> Result<(), BackupError> {
         self.create_manifest(&increment_path(increment.number), increment).await

@@ -229,21 +229,13 @@ impl Increments {
             calls.push(self.node_calls.call(*node, request, SAVE_TIMEOUT));
         }
         for ((node, _), response) in requests.iter().zip(join_all(calls).await) {
-            let why = match response {
-                // A node that lacks the mount writes to its own disk.
-                Ok(response)
-                    if url.is_folder()
-                        && let Err(error) = catalog.check_changes(&response.files).await =>
-                {
-                    format!("{error}: check that the node has mounted the store")
+            match response {
+                Ok(response) => next.add(response),
+                Err(failure) => {
+                    let node = state.name_of(*node);
+                    tracing::warn!(node, why = failure.message, "the changes of a node are not saved yet");
                 }
-                Ok(response) => {
-                    next.add(response);
-                    continue;
-                }
-                Err(failure) => failure.message,
-            };
-            tracing::warn!(node = state.name_of(*node), why, "the changes of a node are not saved yet");
+            }
         }
         // This also fails if this node is no longer the metadata leader.
         self.meta.propose(Command::AnnounceIncrement(position)).await?;

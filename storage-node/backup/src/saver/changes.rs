@@ -60,6 +60,13 @@ impl Saver {
         let store = self.stores.open(&url).map_err(|error| not_saved(error.into()))?;
         store.check_key(key_id.as_ref()).map_err(|error| not_saved(error.into()))?;
         let catalog = Catalog::new(store, cluster);
+        // Without the mount, the files would go to the disk of this node, where no restore finds them.
+        if url.is_folder()
+            && catalog.lacks_previous_increment(&path).await.map_err(|error| not_saved(error.into()))?
+        {
+            let why = "this node and the metadata leader see different folders: mount the store on both";
+            return Err(Failure::new(Reason::Incomplete, why));
+        }
 
         self.record_saved(&saved);
         let is_wanted = |table: TableId| saved.iter().any(|run| run.table == table.0);

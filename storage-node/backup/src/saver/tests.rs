@@ -1,5 +1,6 @@
 //! Backups of a node with two partitions, in a folder.
 
+use backup_store::increments::changes_path;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -332,6 +333,20 @@ async fn a_node_without_the_key_of_the_others_saves_nothing() {
 }
 
 #[tokio::test]
+async fn no_changes_are_saved_to_a_folder_without_the_previous_increment() {
+    let node = TestNode::start(0).await;
+    let destination = Some(node.catalog().source(node.url.to_string(), ""));
+    let request =
+        SaveChangesRequest { destination, path: changes_path(2, 0), ..SaveChangesRequest::default() };
+    let failure = node.saver.save_changes(request.clone()).await.unwrap_err();
+    assert!(failure.message.contains("mount the store"), "{failure:?}");
+    let previous = internal::BackupIncrement { number: 1, ..Default::default() };
+    node.catalog().add_increment(&previous).await.unwrap();
+    node.saver.save_changes(request).await.unwrap();
+    node.host.stop().await;
+}
+
+#[tokio::test]
 async fn changes_are_saved_once_and_up_to_a_moment() {
     let node = TestNode::start(0).await;
     for partition in PARTITIONS {
@@ -343,7 +358,7 @@ async fn changes_are_saved_once_and_up_to_a_moment() {
     let save = async |saved: &[SavedHistory], moment: &'static str| {
         let request = SaveChangesRequest {
             destination: Some(node.catalog().source(node.url.to_string(), "")),
-            path: format!("changes/0/{}", random::next_u64()),
+            path: changes_path(1, random::next_u64()),
             saved: saved.to_vec(),
             moment: moment.into(),
             key_id: None,
