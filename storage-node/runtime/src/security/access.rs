@@ -458,7 +458,7 @@ impl AccessControl {
         let check = {
             let mut checks = self.passwords.lock();
             if checks.len() >= MAX_PASSWORDS {
-                checks.retain(|_, check| check.initialized());
+                checks.retain(|_, check| check.get() == Some(&true));
             }
             if checks.len() >= MAX_PASSWORDS {
                 checks.clear();
