@@ -31,8 +31,9 @@ const MAX_INLINE_BYTES: usize = 2 << 20;
 
 /// The values of a batch.
 struct Budget {
-    /// Also those that are not returned, and the work of their paths.
+    /// Also those that are not returned.
     read_bytes: usize,
+    path_work: usize,
     /// The room in the response.
     remaining_bytes: usize,
 }
@@ -181,7 +182,7 @@ fn read(
     while_owned(group, owns, |owned| match kind {
         OperationKind::Batch(batch) => read_batch(batch, engine, owned, clock_ms, now_ms, tier),
         kind => {
-            let mut unlimited = Budget { read_bytes: 0, remaining_bytes: usize::MAX };
+            let mut unlimited = Budget { read_bytes: 0, path_work: 0, remaining_bytes: usize::MAX };
             read_single(kind, engine, owned, clock_ms, now_ms, tier, &mut unlimited)
         }
     })
@@ -218,7 +219,7 @@ fn read_batch(
     tier: Tier,
 ) -> StateResult<ReadOutcome<ResultKind>> {
     let mut results = Vec::with_capacity(batch.operations.len());
-    let mut budget = Budget { read_bytes: 0, remaining_bytes: MAX_OPERATION_READ_BYTES };
+    let mut budget = Budget { read_bytes: 0, path_work: 0, remaining_bytes: MAX_OPERATION_READ_BYTES };
     for kind in batch.operations.iter().filter_map(|operation| operation.operation.as_ref()) {
         if tier == Tier::Inline && budget.read_bytes > MAX_INLINE_BYTES {
             return Err(StateError::WouldBlock);
@@ -252,10 +253,14 @@ fn read_single(
             if let OperationKind::Get(get) = kind
                 && !get.paths.is_empty()
             {
-                budget.read_bytes += parts::work_of(get, bytes);
-                if tier == Tier::Inline && budget.read_bytes > MAX_INLINE_BYTES {
+                let work = budget.path_work + parts::work_of(get, bytes);
+                if let Err(failure) = parts::check_work(work) {
+                    return Ok(ReadOutcome::Read(ResultKind::Failure(failure)));
+                }
+                if tier == Tier::Inline && work > MAX_INLINE_BYTES {
                     return Err(StateError::WouldBlock);
                 }
+                budget.path_work = work;
             }
             ReadOutcome::Read(read_result(kind, item, now_ms, &mut budget.remaining_bytes))
         }
@@ -294,5 +299,49 @@ fn read_result(
         }
         OperationKind::Exists(_) => ResultKind::Exists(ExistsResponse { exists: item.is_some() }),
         _ => ResultKind::Failure(failure::internal("a write was handled as a read")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::v1::{ContentKind, GetRequest};
+    use state_machine::engine::Changes;
+    use state_machine::keys;
+    use state_machine::memory::MemoryState;
+
+    use super::*;
+
+    /// Whether each get of a batch succeeds. Each reads 12 KiB, and has this many paths.
+    fn read_with_paths(paths: &[usize], tier: Tier) -> StateResult<Vec<bool>> {
+        let owned = raft::testing::replica_node::descriptor();
+        let value = format!(r#"{{"text":"{}"}}"#, "x".repeat(12 << 10)).into();
+        let item = StoredItem { version: 1, expires_at_ms: 0, content: ContentKind::Json, value };
+        let mut changes = Changes::default();
+        changes.put(keys::item(owned.table, owned.bucket_of(b"key").unwrap(), b"key"), item.encode());
+        let state = MemoryState::default();
+        state.write(changes)?;
+        let get = |count: &usize| {
+            let paths = (0..*count).map(|number| format!("$.a{number}.*")).collect();
+            GetRequest { key: "key".into(), paths, ..GetRequest::default() }.into()
+        };
+        let batch = BatchRequest { operations: paths.iter().map(get).collect(), ..BatchRequest::default() };
+        let ReadOutcome::Read(ResultKind::Batch(response)) = read_batch(&batch, &state, &owned, 0, 0, tier)?
+        else {
+            panic!("nothing has expired")
+        };
+        Ok(response.results.iter().map(|found| matches!(found.result, Some(ResultKind::Get(_)))).collect())
+    }
+
+    #[test]
+    fn paths_with_much_work_leave_the_worker_thread() {
+        assert_eq!(read_with_paths(&[1], Tier::Inline).unwrap(), [true]);
+        assert!(matches!(read_with_paths(&[64], Tier::Inline), Err(StateError::WouldBlock)));
+    }
+
+    #[test]
+    fn the_work_of_paths_has_its_own_limit_in_a_batch() {
+        let succeeded = read_with_paths(&[&[64; 80][..], &[0]].concat(), Tier::Medium).unwrap();
+        assert_eq!(succeeded[..75], [true; 75], "they have more work than a batch may read");
+        assert_eq!(succeeded[76..], [false, false, false, false, true]);
     }
 }

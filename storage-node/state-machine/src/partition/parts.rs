@@ -43,10 +43,10 @@ pub fn work_of(get: &GetRequest, length: usize) -> usize {
     projection.map_or(0, |projection| projection.max_work(length))
 }
 
-/// Rejects a filter or paths that would take too long for one value.
-pub(crate) fn check_work(work: usize) -> Result<(), Failure> {
+/// Rejects a filter or paths that would take too long for one value, or for one batch.
+pub fn check_work(work: usize) -> Result<(), Failure> {
     if work > MAX_VALUE_WORK {
-        let message = "the paths have too many steps for a value of this size: request fewer paths at once, or use a shorter filter";
+        let message = "the paths have too many steps for values of this size: request fewer at once, or use a shorter filter";
         return Err(failure::invalid(message));
     }
     Ok(())

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use internal::ScanPageRequest;
 use json::filter::Filter;
 use json::projection::{Projection, ProjectionError};
+use json::text::Json;
 use proto::failure;
 use proto::v1::{ContentKind, Failure};
 
@@ -64,7 +65,7 @@ impl Selection {
         self.items += 1;
         let length = item.value.len();
         if let Some(filter) = &self.filter {
-            self.work += checked_bytes(filter.max_work(length))?;
+            self.work += checked_bytes(filter.max_work(length), &item)?;
             if !filter.matches(item.visible_value()) {
                 return Ok(None);
             }
@@ -73,7 +74,7 @@ impl Selection {
         let Some(projection) = self.projection.as_ref().filter(|_| item.collection().is_none()) else {
             return Ok(Some(item));
         };
-        self.work += checked_bytes(projection.max_work(length))?;
+        self.work += checked_bytes(projection.max_work(length), &item)?;
         Ok(Some(match projection.apply(&item.value, MAX_PAGE_WORK_BYTES) {
             Ok(part) if !part.is_empty() => parts::part_of(item, part),
             Err(why @ ProjectionError::TooLarge(_)) => return Err(parts::too_large(why)),
@@ -85,6 +86,27 @@ impl Selection {
 }
 
 /// What the work for one value counts for its page.
-fn checked_bytes(work: usize) -> Result<usize, Failure> {
-    parts::check_work(work).map(|()| work / JSON_WORK_PER_BYTE)
+fn checked_bytes(work: usize, item: &StoredItem) -> Result<usize, Failure> {
+    match parts::check_work(work) {
+        Ok(()) => Ok(work / JSON_WORK_PER_BYTE),
+        // Such a value is only parsed.
+        Err(_) if Json::parse(item.visible_value()).is_err() => Ok(item.value.len()),
+        Err(failure) => Err(failure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_json_value_can_need_too_much_work() {
+        let mut selection = Selection::of(&["$.a == 1"; 100].join(" or "), &[]).unwrap();
+        let mut select = |byte| {
+            let value = vec![byte; 1 << 20].into();
+            selection.select(StoredItem { version: 1, expires_at_ms: 0, content: ContentKind::Bytes, value })
+        };
+        assert!(matches!(select(b'x'), Ok(None)));
+        assert!(select(b'1').is_err());
+    }
 }
