@@ -212,7 +212,8 @@ impl ClusterSelector {
                 }
             }
         }
-        Ok(format!("service/{cluster}"))
+        // The Service for clients does not exist while a restore cannot start.
+        Ok(format!("service/{cluster}-nodes"))
     }
 
     async fn pod_if_member(&self, pod: &str) -> Option<String> {

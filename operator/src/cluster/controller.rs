@@ -172,7 +172,7 @@ async fn execute(
     let object = |error: ObjectError| (error.reason(), error.to_string());
     let api_server = |error: kube::Error| (objects::reason_of(&error), objects::api_error_message(&error));
     note(notes(resource, cluster, intent, found).store(context, cluster).await.map_err(object));
-    note(owned_objects::apply(context, cluster, &found.observed, plan).await.map_err(object));
+    note(owned_objects::apply(context, cluster, intent, &found.observed, plan).await.map_err(object));
     let executor = Executor::new(context, resource, Some(cluster), found, plan);
     let outcome = executor.execute().await;
     // The plan may name a template whose step was blocked.

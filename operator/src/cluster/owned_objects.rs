@@ -1,5 +1,5 @@
 //! Applies the objects of a cluster that restart no nodes and change no topology. Except for the
-//! `PodDisruptionBudget`, they depend only on the spec.
+//! `PodDisruptionBudget`, their content depends only on the spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,13 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde_json::json;
 
+use super::intent::Intent;
 use super::objects::{
     config_map, disruption_budget, inheritance, network_policy, service, service_account, service_monitor,
 };
 use super::observe::ClusterState;
 use super::observed::ObservedCluster;
-use super::plan::Plan;
+use super::plan::{Plan, awaits_restore};
 use super::validate::ValidCluster;
 use crate::context::Context;
 use crate::dataplane::NamespacedName;
@@ -29,6 +30,7 @@ use crate::runtime::objects::{self, MANAGER, ManagedObject, ObjectError};
 pub async fn apply(
     context: &Context,
     cluster: &ValidCluster,
+    intent: &Intent,
     observed: &ObservedCluster,
     plan: &Plan,
 ) -> Result<(), ObjectError> {
@@ -45,7 +47,11 @@ pub async fn apply(
     }
     note(objects::apply_if_changed(client, &caches.config_maps, &config_map::config_map(cluster)).await);
     note(objects::apply_if_changed(client, &caches.services, &service::nodes(cluster)).await);
-    note(objects::apply_if_changed(client, &caches.services, &service::client(cluster)).await);
+    let for_clients = service::client(cluster);
+    let exists = caches.services.get(&ObjectRef::from_obj(&for_clients)).is_some();
+    if exists || !awaits_restore(intent, observed) {
+        note(objects::apply_if_changed(client, &caches.services, &for_clients).await);
+    }
     if let Some(budget) = disruption_budget::disruption_budget(cluster, observed) {
         note(objects::apply_if_changed(client, &caches.budgets, &budget).await);
         note(hold_evictions(context, &budget, observed, plan).await);

@@ -49,7 +49,7 @@ use units::counted;
 pub use admission::new_pods;
 pub use claims::{claim_size, declared_volume};
 pub use rebalance::plan_id;
-pub use restore::{RESTORE_RETRY_SECONDS, Restore, restore_state};
+pub use restore::{RESTORE_RETRY_SECONDS, Restore, awaits_restore, restore_state};
 pub use security::{current_mode, obstacle as security_obstacle};
 pub use step::{DrainReason, Gate, Step};
 pub use timers::timers;

@@ -6,7 +6,7 @@
 use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVTable};
 use e2e::kubernetes::Stage;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
@@ -30,6 +30,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.recreate_namespace().await?;
     fail_to_restore(stage, &mut runbook).await?;
     let manifest = restore_a_mark(stage, &runbook).await?;
+    stage.api::<Service>().get("shop").await.context("the restored cluster has no Service")?;
     expect_keys(&runbook, "orders", "a b c").await?;
     correct_the_mark(stage, &runbook, &lost).await?;
 
@@ -138,6 +139,8 @@ async fn expect_failure(
     stage.log(message);
     let tables = runbook.run("kubectl trilith tables").await?;
     ensure!(!tables.contains("orders"), "an empty table was created: {tables}");
+    let service = stage.api::<Service>().get_opt("shop").await?;
+    ensure!(service.is_none(), "clients can create tables before the restore");
     Ok(())
 }
 

@@ -65,6 +65,16 @@ pub fn restore_state<'a>(declared: &Intent, observed: &'a ObservedCluster) -> Op
     Some(decide(sources, view, observed))
 }
 
+/// Whether a restore may still start. A client must not create a table then, as Redis's SELECT does, because
+/// a cluster with tables restores nothing.
+pub fn awaits_restore(declared: &Intent, observed: &ObservedCluster) -> bool {
+    let is_pending = matches!(
+        restore_state(declared, observed),
+        Some(Restore::WaitsForNodes | Restore::Searching(_) | Restore::Due(_) | Restore::Blocked(_))
+    );
+    is_pending && observed.data.known().is_none_or(|view| view.tables.is_empty())
+}
+
 /// Starts the restore, once no backup can save a part of it.
 pub(super) fn start(declared: &Intent, observed: &ObservedCluster) -> Option<Step> {
     let Restore::Due(request) = restore_state(declared, observed)? else { return None };

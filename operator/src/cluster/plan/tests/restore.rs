@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::world::{World, intent};
 use crate::cluster::observed::Predecessor::{self, Absent, Found};
-use crate::cluster::plan::{Restore, Step, restore_state};
+use crate::cluster::plan::{Restore, Step, awaits_restore, restore_state};
 use crate::cluster::validate::validate;
 
 const EARLIER: ClusterId = ClusterId(Uuid::from_u128(0xea));
@@ -70,6 +70,28 @@ fn a_restore_starts_once_when_all_nodes_have_joined() {
     assert!(world.plan().is_empty(), "a backup would replace the job before its end is recorded");
     assert!(writes_backups(&mut world));
     assert_eq!(world.view().settings["backup_name"].value, "shop/kv");
+}
+
+#[test]
+fn clients_wait_until_the_restore_has_started_or_is_not_needed() {
+    let waits = |world: &World| awaits_restore(&world.intent, &world.observed);
+    assert!(!waits(&World::new(intent(3))), "the cluster has no store");
+
+    let mut world = new_cluster(Found(EARLIER), &Value::Null);
+    assert!(waits(&world), "no node runs");
+    world.run(50);
+    assert!(!waits(&world), "the restore runs");
+
+    let mut world = new_cluster(Predecessor::Error("no response".to_owned()), &Value::Null);
+    world.run(50);
+    assert!(waits(&world), "{}", decision(&world));
+    declare(&mut world, &opt_out());
+    assert!(!waits(&world), "{}", decision(&world));
+
+    let mut world = World::settled(3);
+    world.observed.predecessor = Found(EARLIER);
+    declare(&mut world, &Value::Null);
+    assert!(!waits(&world), "the cluster has tables: {}", decision(&world));
 }
 
 #[test]
