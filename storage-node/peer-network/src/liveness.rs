@@ -296,6 +296,10 @@ pub async fn ping_peers(peers: Arc<Peers>, period: Duration, timeout: Duration) 
     loop {
         interval.tick().await;
         for peer in peers.known() {
+            // A removed node may finish the operations of its clients, but never returns.
+            if peers.removed_nodes().contains(peer.node()) && peer.is_unresponsive(Duration::ZERO) {
+                continue;
+            }
             let liveness = Arc::clone(peers.liveness());
             if liveness.begin_ping(peer.node()) {
                 tokio::spawn(async move {

@@ -30,6 +30,7 @@ use super::{DEADLINE, all_applied, eventually};
 use crate::connection::ConnectionKind;
 use crate::endpoint::Endpoint;
 use crate::forward::ForwardError;
+use crate::liveness::ping_peers;
 use crate::raft_network::Network;
 use crate::snapshot_files::SnapshotFiles;
 use crate::testing::node::{Node, TestAddressBook, node_id};
@@ -370,6 +371,23 @@ async fn raft_messages_of_removed_nodes_are_rejected_also_on_open_streams() {
     let forwarded = first.peers.forward(second.id, get("k", DEADLINE)).await;
     forwarded.expect("the node can finish the operations of its clients");
     assert_eq!(recorder.commit_indexes.lock().len(), received);
+}
+
+#[tokio::test]
+async fn pings_to_a_removed_node_end_with_the_first_failure() {
+    let book = Arc::new(TestAddressBook::default());
+    let first = Node::start(1, &book).await;
+    let [removed, other] = [2, 3].map(|number| first.peers.peer(node_id(number)).node());
+    first.peers.removed_nodes().add([removed]);
+    let pings = tokio::spawn(ping_peers(Arc::clone(&first.peers), Duration::from_millis(5), DEADLINE));
+    let fails = |node| first.peers.liveness().is_unresponsive(node, Duration::ZERO);
+    eventually("both nodes have failed a ping", || fails(removed) && fails(other)).await;
+
+    let second = Node::start(2, &book).await;
+    let third = Node::start(3, &book).await;
+    eventually("the other node gets pings", || third.received.read().messages_received >= 20).await;
+    assert_eq!(second.received.read().messages_received, 0);
+    pings.abort();
 }
 
 /// openraft applies its backoff before it provides an append. Without this, it would retry in a
