@@ -92,6 +92,8 @@ struct Sources {
     group: Arc<Group>,
     /// The nodes of those that are healthy, and have applied at least as much.
     healthy: Vec<NodeId>,
+    /// The nodes of those that are damaged too.
+    damaged: Vec<NodeId>,
     has_majority: bool,
 }
 
@@ -175,7 +177,7 @@ impl Repair {
         .await;
         let is_suspect = |group: &Group| health_of(group) != Health::Healthy;
         let enabled = files.is_empty();
-        let excluded = HashSet::new();
+        let excluded = self.other_damaged_nodes(&suspects).await;
         let (_, stopped) = tokio::join!(
             groups.hand_over(is_suspect, &excluded, LEADER_TRANSFER_TIMEOUT),
             self.on_files(move |files| files.set_compactions(enabled)),
@@ -283,20 +285,35 @@ impl Repair {
         true
     }
 
+    /// The nodes with a damaged replica of a group that this node leads. They would return its leadership.
+    async fn other_damaged_nodes(&self, suspects: &[Arc<Group>]) -> HashSet<NodeId> {
+        let leaders: Vec<_> = suspects.iter().filter(|group| group.is_leader()).cloned().collect();
+        let sources = stream::iter(leaders).map(|group| self.find_sources(group));
+        sources
+            .buffered(MAX_CONCURRENT_REQUESTS)
+            .flat_map(|found| stream::iter(found.damaged))
+            .collect()
+            .await
+    }
+
     async fn find_sources(&self, group: Arc<Group>) -> Sources {
         let applied = group.report().applied_index;
         let nodes = group.nodes();
         let mut healthy = Vec::new();
+        let mut damaged = Vec::new();
         let mut running = 0;
         for node in nodes.iter().filter(|node| self.is_other_responsive_node(**node)) {
-            let report = self.meta_client.report_of(*node, group.group).await;
-            let Some(report) = report.filter(|report| !report.is_damaged) else { continue };
+            let Some(report) = self.meta_client.report_of(*node, group.group).await else { continue };
+            if report.is_damaged {
+                damaged.push(*node);
+                continue;
+            }
             running += 1;
             if report.applied_index >= applied {
                 healthy.push(*node);
             }
         }
-        Sources { group, healthy, has_majority: running * 2 > nodes.len() }
+        Sources { group, healthy, damaged, has_majority: running * 2 > nodes.len() }
     }
 
     fn is_other_responsive_node(&self, node: NodeId) -> bool {

@@ -1,6 +1,7 @@
 //! Tests damaged files that no other node can repair.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::trilith;
@@ -110,6 +111,45 @@ async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_not
         let items = tokio::time::timeout(TIMEOUT, watch).await???;
         ensure!(items == 230, "a watch has got {items} items");
     }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn two_damaged_replicas_do_not_pass_the_leadership_back_and_forth() -> anyhow::Result<()> {
+    /// A damaged leader looks for a successor four times a second.
+    const OBSERVED_TIME: Duration = Duration::from_secs(5);
+
+    let scenario = Scenario::start("two damaged replicas")?;
+    let mut cluster = Cluster::form(ClusterOptions::default()).await?;
+    write(&cluster.client()?.table("default"), 400).await?;
+    let partition = cluster.partitions("default").await?[0];
+    for name in ["node-1", "node-2"] {
+        trilith(&cluster.endpoints(), &["node", "compact", name]).await?.success()?;
+    }
+    for node in 0..3 {
+        cluster.stop(node).await?;
+    }
+    for node in 0..2 {
+        let tables = files::with_extension(&cluster.data(node)?.join("state"), "sst")?;
+        files::flip_in_the_middle(tables.first().context("there is no SST file")?)?;
+        cluster.spawn(node, &[])?;
+    }
+    for node in 0..2 {
+        until("the node has found its damage", async || {
+            ensure!(replicas::scan_node(&cluster, node, "default").await.is_err(), "the scan has succeeded");
+            ensure!(cluster.log_of(node)?.contains("no other one can repair it"), "it has not decided yet");
+            Ok(())
+        })
+        .await?;
+    }
+
+    let term = async || anyhow::Ok(cluster.group_at(0, partition).await?.context("no replica")?.term);
+    let before = term().await?;
+    tokio::time::sleep(OBSERVED_TIME).await;
+    let elections = term().await? - before;
+    scenario.log(format_args!("{elections} elections in {OBSERVED_TIME:?}"));
+    ensure!(elections <= 2, "there were {elections} elections");
     cluster.finish()
 }
 
