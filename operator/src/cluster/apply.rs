@@ -19,6 +19,7 @@ use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
+use units::capitalize;
 
 use super::admission::preflight_pod;
 use super::annotations::DRAINED_NODE;
@@ -492,10 +493,4 @@ fn event_reason(step: &Step) -> String {
 
 fn event_note(step: &Step) -> String {
     capitalize(&step.to_string())
-}
-
-fn capitalize(text: &str) -> String {
-    let mut letters = text.chars();
-    let first = letters.next().map_or_default(|letter| letter.to_uppercase().to_string());
-    first + letters.as_str()
 }

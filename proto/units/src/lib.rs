@@ -3,9 +3,9 @@
 //! `Display` is exact, so its text parses to the same value. The functions `show_…` round for people.
 
 mod byte_size;
-mod count;
 mod time_span;
+mod words;
 
 pub use byte_size::{BadByteSize, ByteSize, show_bytes};
-pub use count::counted;
 pub use time_span::{BadTimeSpan, TimeSpan, milliseconds, show_duration, show_ms};
+pub use words::{capitalize, counted};

@@ -333,9 +333,7 @@ fn summary(state: &MetaState, status: &StatusResponse, blocked_partitions: u64) 
         if names.any(|name| text.split(' ').next() == Some(name.as_str())) {
             return format!("{text}; {holds}.");
         }
-        let mut letters = text.chars();
-        let first = letters.next().map_or_default(|letter| letter.to_uppercase().to_string());
-        format!("{first}{}; {holds}.", letters.as_str())
+        format!("{}; {holds}.", units::capitalize(&text))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Numbers of things in messages.
+//! Words in messages.
 
 use std::fmt::Display;
 
@@ -6,6 +6,13 @@ use std::fmt::Display;
 pub fn counted<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     let ending = if number == N::from(1) { "" } else { "s" };
     format!("{number} {noun}{ending}")
+}
+
+/// The text with a capital first letter.
+pub fn capitalize(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().map_or_default(|letter| letter.to_uppercase().to_string());
+    first + letters.as_str()
 }
 
 #[cfg(test)]
