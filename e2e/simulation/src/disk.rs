@@ -129,7 +129,7 @@ impl Disk {
 }
 
 impl Storage for Disk {
-    fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
+    fn open_log(&self, node: &Node, _must_exist: bool) -> Result<Arc<Log>, LogError> {
         if self.has_damaged_log.load(Ordering::Relaxed) {
             return Err(LogError::Damaged {
                 file: PathBuf::from("raft"),

@@ -4,6 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use control::identity::Identity;
+use placement::Revision;
 use raft::groups::mark_all_damaged;
 use raft_log::error::LogError;
 use raft_log::{Log, LogOptions};
@@ -33,8 +35,10 @@ pub struct Databases {
 impl Databases {
     /// Opens the existing databases, or creates new ones. A state that is too damaged to be opened is set
     /// aside, and all replicas wait for a copy.
-    pub(super) async fn open(node: &Arc<Node>) -> Result<Self, MemberError> {
-        let log = blocking(node, |node| node.storage.open_log(node)).await;
+    pub(super) async fn open(node: &Arc<Node>, identity: &Identity) -> Result<Self, MemberError> {
+        // A node learns the map only after it has created its log.
+        let must_exist = identity.map_revision > Revision(0);
+        let log = blocking(node, move |node| node.storage.open_log(node, must_exist)).await;
         let log = log.inspect_err(|error| error.record_in(&node.damage, LogDamage::AtStart))?;
         node.damage.resolve_log();
         let open_state = || {
@@ -83,7 +87,7 @@ pub(crate) fn with_read_cache(state: Arc<dyn StateEngine>, node: &Node) -> Arc<d
 /// Where the databases of a node are. All methods block the thread.
 pub trait Storage: Send + Sync {
     /// Opens the existing log, or creates a new one.
-    fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError>;
+    fn open_log(&self, node: &Node, must_exist: bool) -> Result<Arc<Log>, LogError>;
 
     /// The same for the state.
     fn open_state(&self, node: &Node, log: Arc<Log>) -> StateResult<Databases>;
@@ -103,12 +107,13 @@ pub trait Storage: Send + Sync {
 pub struct RocksDatabases;
 
 impl Storage for RocksDatabases {
-    fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
+    fn open_log(&self, node: &Node, must_exist: bool) -> Result<Arc<Log>, LogError> {
         let config = &node.config;
         let buffer_bytes = node.disk.log_buffer_bytes(config.raft_log_buffer_bytes);
         let options = LogOptions {
             cipher: node.cipher.clone(),
             damage: Arc::clone(&node.damage),
+            must_exist,
             ..LogOptions::of(buffer_bytes, config.raft_entry_cache_bytes)
         };
         Log::open(&node.folder.log(), &options)

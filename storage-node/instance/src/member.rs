@@ -199,7 +199,7 @@ impl Member {
     pub(crate) async fn open(node: &Arc<Node>, identity: &Identity) -> Result<Arc<Self>, MemberError> {
         let cluster = identity.cluster.ok_or(MemberError::NoCluster)?;
         let id = identity.node;
-        let Databases { log, state: engine, files } = Databases::open(node).await?;
+        let Databases { log, state: engine, files } = Databases::open(node, identity).await?;
         let engine = databases::with_read_cache(engine, node);
         let (map_sender, map) = watch::channel(Arc::new(MapCache::default()));
         let known =

@@ -78,8 +78,8 @@ pub enum LogError {
     /// A batch could not be encrypted.
     #[error("cannot encrypt the log: {0}")]
     Encryption(#[source] NoRandomness),
-    /// The checkpoint, which tells which segments are in the database, is damaged.
-    #[error("the log's checkpoint record is damaged")]
+    /// The checkpoint, which tells which segments are in the database, is damaged or missing.
+    #[error("the log's checkpoint record is damaged or missing")]
     Checkpoint,
     /// A record cannot be decoded.
     #[error("damaged record of replica {replica} in the log: {what}")]

@@ -3,6 +3,7 @@
 //! ```text
 //! format      00                                        u32
 //! checkpoint  00 │ 01                                   secret u64 │ segment u64 │ batch u64, see `segments`
+//! newest      00 │ 02                                   segment u64 │ length u64
 //! replica     01 │ replica u64                          state u8 │ group u64 │ bootstrap data
 //! vote        02 │ replica u64                          term u64 │ voted for u64 │ committed u8
 //! committed   03 │ replica u64                          term u64 │ index u64
@@ -27,6 +28,8 @@ pub(crate) const FORMAT: u32 = 1;
 pub(crate) const FORMAT_KEY: [u8; 1] = [0];
 /// The key of the last checkpoint of the segments.
 pub(crate) const CHECKPOINT_KEY: [u8; 2] = [0, 1];
+/// The key of the newest segment.
+pub(crate) const NEWEST_SEGMENT_KEY: [u8; 2] = [0, 2];
 
 const ALIVE: u8 = 1;
 const DESTROYING: u8 = 2;

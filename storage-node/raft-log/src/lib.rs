@@ -70,6 +70,8 @@ pub struct LogOptions {
     pub cipher: Option<Cipher>,
     /// Records damage that is found after the log was opened.
     pub damage: Arc<Damage>,
+    /// A missing log is damage, and is not created.
+    pub must_exist: bool,
 }
 
 /// Enough for a replica's own Raft group, which reads recent entries back, and for followers that
@@ -82,7 +84,14 @@ impl LogOptions {
     /// Options with this buffer size, and with this much cache for all replicas.
     pub fn of(buffer_bytes: usize, cache_bytes: usize) -> Self {
         let cache_bytes_per_replica = CACHE_BYTES_PER_REPLICA.min(cache_bytes / BUSY_REPLICAS);
-        Self { buffer_bytes, cache_bytes_per_replica, cache_bytes, cipher: None, damage: Arc::default() }
+        Self {
+            buffer_bytes,
+            cache_bytes_per_replica,
+            cache_bytes,
+            cipher: None,
+            damage: Arc::default(),
+            must_exist: false,
+        }
     }
 }
 
@@ -108,7 +117,8 @@ impl Log {
     /// Opens the log in its own folder, or creates it. This reads and checks what the last run
     /// left, so it blocks for a while.
     pub fn open(path: &Path, options: &LogOptions) -> Result<Arc<Self>, LogError> {
-        let segments = Segments::open(path, options.buffer_bytes, options.cipher.as_ref())?;
+        let open = if options.must_exist { Segments::reopen } else { Segments::open };
+        let segments = open(path, options.buffer_bytes, options.cipher.as_ref())?;
         Self::with_engine(Arc::new(segments), options)
     }
 

@@ -6,7 +6,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::ops::Range;
 use std::path::Path;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use encryption::Cipher;
 use parking_lot::Mutex;
 use placement::ReplicaId;
@@ -19,7 +19,7 @@ use runtime::seams::random;
 use self::chunks::Head;
 use super::engine::{LogEngine, Positions, Record, ReplicaRecord};
 use super::error::LogError;
-use super::keys::{self, CHECKPOINT_KEY, FORMAT, FORMAT_KEY, KeySink, Kind};
+use super::keys::{self, CHECKPOINT_KEY, FORMAT, FORMAT_KEY, KeySink, Kind, NEWEST_SEGMENT_KEY};
 use super::wal;
 use crate::type_config::{Entry, LogId};
 
@@ -45,6 +45,14 @@ pub(crate) struct Checkpoint {
     pub segment: u64,
     /// The last batch of that segment.
     pub batch: u64,
+}
+
+/// The segment that was created last. Nothing else would show that it is missing or truncated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NewestSegment {
+    pub number: u64,
+    /// Its length before the first write.
+    pub length: u64,
 }
 
 /// Stores the logs of all replicas in RocksDB.
@@ -82,7 +90,24 @@ impl RocksEngine {
     /// The last checkpoint; `None` if there were no segments yet.
     pub(crate) fn checkpoint(&self) -> Result<Option<Checkpoint>, LogError> {
         let Some(stored) = self.db.get(CHECKPOINT_KEY).map_err(LogError::Read)? else { return Ok(None) };
-        Checkpoint::decode(&stored).map(Some).ok_or(LogError::Checkpoint)
+        let [secret, segment, batch] = decode_numbers(&stored)?;
+        Ok(Some(Checkpoint { secret, segment, batch }))
+    }
+
+    pub(crate) fn newest_segment(&self) -> Result<Option<NewestSegment>, LogError> {
+        let Some(stored) = self.db.get(NEWEST_SEGMENT_KEY).map_err(LogError::Read)? else { return Ok(None) };
+        let [number, length] = decode_numbers(&stored)?;
+        Ok(Some(NewestSegment { number, length }))
+    }
+
+    pub(crate) fn store_newest_segment(&self, newest: NewestSegment) -> Result<(), LogError> {
+        let value = encode_numbers(&[newest.number, newest.length]);
+        self.db.put_opt(NEWEST_SEGMENT_KEY, value, &self.synced).map_err(LogError::Write)
+    }
+
+    /// Moves all records out of the write-ahead files, whose last record is dropped if it is damaged.
+    pub(crate) fn flush(&self) -> Result<(), LogError> {
+        self.db.flush().map_err(LogError::Write)
     }
 
     /// Writes records of a segment. With a checkpoint, the segment is no longer needed.
@@ -103,8 +128,8 @@ impl RocksEngine {
                 chunks::write(*replica, entry, |key, value| self.put(&mut batch, key, value))?;
             }
         }
-        if let Some(settled) = settled {
-            batch.put(CHECKPOINT_KEY, settled.encode());
+        if let Some(Checkpoint { secret, segment, batch: number }) = settled {
+            batch.put(CHECKPOINT_KEY, encode_numbers(&[secret, segment, number]));
         }
         self.db.write_opt(batch, &self.synced).map_err(LogError::Write)
     }
@@ -161,16 +186,16 @@ impl Checkpoint {
     pub(crate) fn begin() -> Self {
         Self { secret: random::next_u64(), segment: 0, batch: 0 }
     }
+}
 
-    fn encode(self) -> Vec<u8> {
-        [self.secret, self.segment, self.batch].iter().flat_map(|part| part.to_be_bytes()).collect()
-    }
+fn encode_numbers(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
+}
 
-    fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut part = || bytes.try_get_u64().ok();
-        let settled = Self { secret: part()?, segment: part()?, batch: part()? };
-        bytes.is_empty().then_some(settled)
-    }
+fn decode_numbers<const COUNT: usize>(bytes: &[u8]) -> Result<[u64; COUNT], LogError> {
+    let (numbers, []) = bytes.as_chunks() else { return Err(LogError::Checkpoint) };
+    let numbers: [_; COUNT] = numbers.try_into().map_err(|_| LogError::Checkpoint)?;
+    Ok(numbers.map(u64::from_be_bytes))
 }
 
 impl LogEngine for RocksEngine {

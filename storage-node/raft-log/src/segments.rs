@@ -32,11 +32,13 @@ use self::tail::Tail;
 use super::engine::{LogEngine, Positions, Record, ReplicaRecord};
 use super::error::LogError;
 use super::replica::extend_within;
-use super::rocks::{Checkpoint, RocksEngine};
+use super::rocks::{Checkpoint, NewestSegment, RocksEngine};
 use crate::type_config::Entry;
 
 /// The folder of the segments, inside that of the database.
 const FOLDER: &str = "segments";
+/// Without this file, RocksDB creates an empty database.
+const DATABASE_ROOT_FILE: &str = "CURRENT";
 /// The size of one of the database's four write buffers, which are rarely used.
 const DATABASE_BUFFER_BYTES: usize = 2 << 20;
 /// This many segments have the size of one buffer of the log, so that space is freed in small
@@ -85,6 +87,22 @@ struct Segment {
 }
 
 impl Segments {
+    /// Like [`Self::open`], for a log that must exist. An empty one in its place would forget votes and
+    /// acknowledged entries.
+    pub(crate) fn reopen(
+        path: &Path,
+        buffer_bytes: usize,
+        cipher: Option<&Cipher>,
+    ) -> Result<Self, LogError> {
+        let file = path.join(DATABASE_ROOT_FILE);
+        if !file.try_exists().map_err(|source| LogError::File { path: file.clone(), source })? {
+            return Err(LogError::MissingFile { file });
+        }
+        let database = RocksEngine::open(path, DATABASE_BUFFER_BYTES, cipher)?;
+        database.checkpoint()?.ok_or(LogError::Checkpoint)?;
+        Self::with_database(database, path, buffer_bytes, cipher)
+    }
+
     /// Opens the log in a folder, or creates it. At least `buffer_bytes` of entries stay in memory
     /// before any of them go to the database. At most, it is slightly more than three times as much.
     ///
@@ -92,8 +110,17 @@ impl Segments {
     /// incomplete. It was never acknowledged, and is overwritten. Anything invalid before a later
     /// batch is damage, and an error.
     pub(crate) fn open(path: &Path, buffer_bytes: usize, cipher: Option<&Cipher>) -> Result<Self, LogError> {
-        let segment_bytes = (buffer_bytes / SEGMENTS_PER_BUFFER).next_multiple_of(BLOCK_BYTES);
         let database = RocksEngine::open(path, DATABASE_BUFFER_BYTES, cipher)?;
+        Self::with_database(database, path, buffer_bytes, cipher)
+    }
+
+    fn with_database(
+        database: RocksEngine,
+        path: &Path,
+        buffer_bytes: usize,
+        cipher: Option<&Cipher>,
+    ) -> Result<Self, LogError> {
+        let segment_bytes = (buffer_bytes / SEGMENTS_PER_BUFFER).next_multiple_of(BLOCK_BYTES);
         let (mut files, numbers) = Files::open(path.join(FOLDER), segment_bytes as u64)?;
         let mut tail = Tail::load(&database)?;
         let known = database.checkpoint()?;
@@ -111,6 +138,10 @@ impl Segments {
         for number in numbers {
             segments.push_back(read.segment(&files, number, &mut tail)?);
         }
+        let newest = database.newest_segment()?;
+        if let Some(newest) = newest.filter(|newest| newest.number > settled.segment) {
+            check_newest(newest, &segments, &files)?;
+        }
         let (current, file, at) = match (segments.pop_back(), read.end) {
             (Some(last), Some((_, at))) => {
                 let file = files.existing(last.number)?;
@@ -123,9 +154,14 @@ impl Segments {
                 }
                 let (file, length) = files.create(number, 0)?;
                 database.store_checkpoint(&[], Some(settled))?;
+                database.flush()?;
                 (Segment { number, length, ..Segment::default() }, file, 0)
             }
         };
+        if newest.is_none_or(|newest| newest.number != current.number) {
+            database
+                .store_newest_segment(NewestSegment { number: current.number, length: current.length })?;
+        }
         let full_bytes = (buffer_bytes * MAX_WAITING_BUFFERS) as u64;
         let SegmentReader { next, begun, .. } = read;
         let secret = settled.secret;
@@ -165,6 +201,18 @@ impl Segments {
             writer.files.free(settled.segment)?;
             writer.full.pop_front();
         }
+    }
+}
+
+/// The loss of the end of the log would otherwise look like a log that ends earlier.
+fn check_newest(newest: NewestSegment, segments: &VecDeque<Segment>, files: &Files) -> Result<(), LogError> {
+    let file = files.path(newest.number);
+    match segments.iter().find(|segment| segment.number == newest.number) {
+        None => Err(LogError::MissingFile { file }),
+        Some(segment) if segment.length < newest.length => {
+            Err(LogError::Damaged { file, offset: segment.length, what: "the file is truncated" })
+        }
+        Some(_) => Ok(()),
     }
 }
 
@@ -227,7 +275,7 @@ impl Segment {
 
 impl Writer {
     /// Writes a batch. Returns its size in bytes.
-    fn write(&mut self, records: &[Record]) -> Result<usize, LogError> {
+    fn write(&mut self, records: &[Record], database: &RocksEngine) -> Result<usize, LogError> {
         let mut blocks = std::mem::take(&mut self.begun);
         let mut begin = blocks.len();
         batch::encode(records, self.secret, self.next, self.cipher.as_ref(), &mut blocks)
@@ -237,6 +285,7 @@ impl Writer {
         if self.offset > 0 && self.offset + length as u64 > self.current.length {
             let (file, length) = self.files.create(self.current.number + 1, self.current.length)?;
             let next = Segment { number: self.current.number + 1, length, ..Segment::default() };
+            database.store_newest_segment(NewestSegment { number: next.number, length })?;
             self.full.push_back(std::mem::replace(&mut self.current, next));
             self.file = file;
             self.offset = 0;
@@ -258,7 +307,7 @@ impl Writer {
 impl LogEngine for Segments {
     fn write(&self, records: &[Record]) -> Result<(), LogError> {
         let mut writer = self.writer.lock();
-        let written = writer.write(records)?;
+        let written = writer.write(records, &self.database)?;
         self.tail.write().apply(records, writer.current.number);
         self.checkpoint_oldest(&mut writer, written)
     }

@@ -317,16 +317,48 @@ fn a_missing_or_truncated_segment_is_an_error() {
         let left = crashed(folder.path());
         let file = segment_files(left.path()).remove(which);
         fs::remove_file(&file).unwrap();
-        let opened = Segments::open(left.path(), BUFFER, None);
-        // The last segment may be missing unnoticed: nothing tells that it existed.
-        assert_eq!(opened.is_ok(), which + 1 == count, "without {}", file.display());
+        let error = Segments::open(left.path(), BUFFER, None).err().unwrap();
+        assert!(matches!(&error, LogError::MissingFile { file: named } if *named == file), "{error}");
     }
-    let left = crashed(folder.path());
-    let file = segment_files(left.path()).remove(1);
-    let last = OpenOptions::new().write(true).open(&file).unwrap();
-    last.set_len(last.metadata().unwrap().len() / 2).unwrap();
-    let error = Segments::open(left.path(), BUFFER, None).err().unwrap();
-    assert!(matches!(&error, LogError::Damaged { file: named, .. } if *named == file), "{error}");
+    for which in [1, count - 1] {
+        let left = crashed(folder.path());
+        let file = segment_files(left.path()).remove(which);
+        let truncated = OpenOptions::new().write(true).open(&file).unwrap();
+        truncated.set_len(truncated.metadata().unwrap().len() / 2).unwrap();
+        let error = Segments::open(left.path(), BUFFER, None).err().unwrap();
+        assert!(matches!(&error, LogError::Damaged { file: named, .. } if *named == file), "{error}");
+    }
+}
+
+#[test]
+fn no_damaged_byte_of_a_write_ahead_file_empties_a_new_log() {
+    let (folder, ..) = written(&[300; 3]);
+    let mut tried = 0;
+    for path in crate::wal::write_ahead_files(folder.path()).unwrap() {
+        let intact = fs::read(&path).unwrap();
+        for at in 0..intact.len() {
+            let left = crashed(folder.path());
+            let mut bytes = intact.clone();
+            bytes[at] ^= 1;
+            fs::write(left.path().join(path.file_name().unwrap()), bytes).unwrap();
+            assert_eq!(last_index(&left).unwrap(), Some(2), "byte {at} of {}", path.display());
+            tried += 1;
+        }
+    }
+    assert!(tried > 0);
+}
+
+#[test]
+fn a_log_that_must_exist_is_not_created() {
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("raft");
+    let reopen = || Segments::reopen(&path, BUFFER, None);
+    assert!(matches!(reopen(), Err(LogError::MissingFile { .. })));
+    assert!(!path.exists());
+    drop(RocksEngine::open(&path, DATABASE_BUFFER_BYTES, None).unwrap());
+    assert!(matches!(reopen(), Err(LogError::Checkpoint)));
+    drop(Segments::open(&path, BUFFER, None).unwrap());
+    reopen().unwrap();
 }
 
 /// After a replica has caught up that lacked the whole log, there may be no writes for long.

@@ -1,4 +1,4 @@
-//! Tests damaged files that no other node can repair.
+//! Tests damaged and missing files, mostly those that no other node can repair.
 
 use std::fs;
 use std::time::Duration;
@@ -59,6 +59,25 @@ async fn a_single_node_with_a_damaged_log_stays_up_and_changes_nothing() -> anyh
     let items = replicas::scan_node(&cluster, 0, "default").await?.len();
     ensure!(items == 400, "after restoring the byte there are {items} items");
     scenario.log("with the byte restored, all items exist, without a restart");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_its_log_continues_only_with_a_new_id() -> anyhow::Result<()> {
+    let mut cluster = Cluster::form(ClusterOptions::default()).await?;
+    write(&cluster.client()?.table("default"), 10).await?;
+    let id = cluster.id_of(1).await?;
+    cluster.kill9(1)?;
+    for folder in ["raft", "state"] {
+        fs::remove_dir_all(cluster.data(1)?.join(folder))?;
+    }
+    cluster.spawn(1, &[])?;
+    until("the node has a new id, and all items", async || {
+        ensure!(cluster.id_of(1).await? != id, "it has its old id");
+        ensure!(replicas::scan_node(&cluster, 1, "default").await?.len() == 10, "items are missing");
+        Ok(())
+    })
+    .await?;
     cluster.finish()
 }
 

@@ -334,7 +334,7 @@ async fn start_node(number: usize, folder: &Path) -> (Arc<Node>, Servers) {
 }
 
 impl Storage for SingleThreadedStorage {
-    fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
+    fn open_log(&self, node: &Node, _must_exist: bool) -> Result<Arc<Log>, LogError> {
         // The cache would keep the entries that a use holds, and so hide them.
         let options = LogOptions::of(node.config.raft_log_buffer_bytes, 0);
         let engine = RocksEngine::open(&node.folder.log(), options.buffer_bytes, None)?;
