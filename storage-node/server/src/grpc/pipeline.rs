@@ -11,6 +11,7 @@
 //! Results that wait for an earlier one have a size limit. Over the limit, values of reads are
 //! dropped, and read again when they are due.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -64,6 +65,8 @@ pub(crate) struct OperationPipeline<I, B> {
     input: Option<I>,
     begin: B,
     arrived: VecDeque<Operation>,
+    /// What the first of these waits for. Its keys can be large, so they are not examined after each result.
+    obstacle: Option<Obstacle>,
     /// The memory of each request, with the number of the first operation after it.
     requests: VecDeque<(u64, MemoryReservation)>,
     request_bytes: usize,
@@ -111,10 +114,19 @@ enum State {
     Dropped,
 }
 
+#[derive(Clone, Copy)]
+enum Obstacle {
+    /// The result with this number must be sent first.
+    Conflict(u64),
+    /// Too many values are awaited.
+    AwaitedValues,
+}
+
+/// The numbers of the last operations with a key.
 #[derive(Default)]
 struct KeyUse {
-    readers: usize,
-    writers: usize,
+    last: u64,
+    last_write: Option<u64>,
 }
 
 impl<I, B, F> OperationPipeline<I, B>
@@ -129,6 +141,7 @@ where
             input: Some(input),
             begin,
             arrived: VecDeque::new(),
+            obstacle: None,
             requests: VecDeque::new(),
             request_bytes: 0,
             running: FuturesUnordered::new(),
@@ -173,11 +186,29 @@ where
         }
     }
 
+    fn is_blocked_by(&self, obstacle: Obstacle) -> bool {
+        match obstacle {
+            Obstacle::Conflict(number) => number >= self.first_number,
+            Obstacle::AwaitedValues => self.awaited >= MAX_AWAITED_VALUES,
+        }
+    }
+
+    fn find_obstacle(&self, kind: &OperationKind, keys: &[Bytes], writes: bool) -> Option<Obstacle> {
+        let uses = keys.iter().filter_map(|key| self.keys_in_use.get(key));
+        let conflict = uses.filter_map(|used| if writes { Some(used.last) } else { used.last_write }).max();
+        if let Some(conflict) = conflict.map(Obstacle::Conflict).filter(|found| self.is_blocked_by(*found)) {
+            return Some(conflict);
+        }
+        let must_wait = self.is_blocked_by(Obstacle::AwaitedValues) && value_count(kind) > 0;
+        must_wait.then_some(Obstacle::AwaitedValues)
+    }
+
     /// Starts received operations, up to the first that must wait.
     fn start_received(&mut self) {
         while self.pending.len() < MAX_IN_FLIGHT
             && self.waiting_bytes < MAX_WAITING_BYTES
             && self.dropped == 0
+            && !self.obstacle.is_some_and(|obstacle| self.is_blocked_by(obstacle))
         {
             let Some(operation) = self.arrived.pop_front() else { return };
             let Some(kind) = operation.operation else {
@@ -194,25 +225,25 @@ where
             };
             let writes = kind.is_write();
             let keys: Vec<Bytes> = kind.keys().into_iter().cloned().collect();
-            let conflicts = keys
-                .iter()
-                .filter_map(|key| self.keys_in_use.get(key))
-                .any(|used| used.writers > 0 || writes);
-            if conflicts || (self.awaited >= MAX_AWAITED_VALUES && value_count(&kind) > 0) {
+            self.obstacle = self.find_obstacle(&kind, &keys, writes);
+            if self.obstacle.is_some() {
                 self.arrived.push_front(Operation::from(kind));
                 return;
             }
             let follows_failure =
                 keys.iter().filter_map(|key| self.failed_keys.get(key)).any(|was_write| *was_write || writes);
+            let number = self.first_number + self.pending.len() as u64;
             for key in &keys {
                 let used = self.keys_in_use.entry(key.clone()).or_default();
-                *(if writes { &mut used.writers } else { &mut used.readers }) += 1;
+                used.last = number;
+                if writes {
+                    used.last_write = Some(number);
+                }
             }
             let read = match &kind {
                 OperationKind::Get(get) => Some(get.clone()),
                 _ => None,
             };
-            let number = self.first_number + self.pending.len() as u64;
             self.pending.push_back(PendingOperation {
                 keys,
                 writes,
@@ -298,11 +329,10 @@ where
             self.request_bytes -= memory.bytes();
         }
         for key in oldest.keys {
-            let Some(used) = self.keys_in_use.get_mut(&key) else { continue };
-            let count = if oldest.writes { &mut used.writers } else { &mut used.readers };
-            *count = count.saturating_sub(1);
-            if used.readers + used.writers == 0 {
-                self.keys_in_use.remove(&key);
+            if let Entry::Occupied(used) = self.keys_in_use.entry(key)
+                && used.get().last < self.first_number
+            {
+                used.remove();
             }
         }
     }
@@ -461,6 +491,23 @@ mod tests {
         assert!(futures::poll!(responses.next()).is_pending());
         started.try_recv().unwrap().1.send(numbered(2)).unwrap();
         assert_eq!(responses.next().await.unwrap().unwrap().results, [numbered(2)]);
+    }
+
+    /// Each examination of an operation allocates a list of its keys.
+    #[test]
+    fn a_waiting_operation_is_not_examined_after_each_result() {
+        let allocations = |last: Operation| {
+            let mut operations: Vec<_> = (0..500_u32)
+                .map(|key| PutRequest { key: key.to_string().into(), ..PutRequest::default() }.into())
+                .collect();
+            operations.push(last);
+            let requests = stream::iter([Ok(StreamRequest { operations }.into())]);
+            let mut responses = OperationPipeline::new(requests, |_| std::future::ready(value(0).into()));
+            let run =
+                || assert_eq!(responses.next().now_or_never().unwrap().unwrap().unwrap().results.len(), 501);
+            allocation_counter::measure(run).count_total
+        };
+        assert!(allocations(put("499")) < allocations(put("other")) + 10);
     }
 
     #[tokio::test]
