@@ -15,6 +15,8 @@ pub(crate) fn with_indexes(
     add: &[IndexSettings],
 ) -> Result<TableSettings, Rejection> {
     let invalid = |why: String| Err(Rejection::Invalid(why));
+    // The search below is quadratic, and runs in the apply of the metadata.
+    check_count(add)?;
     let mut changed = settings.clone();
     for name in drop {
         let before = changed.indexes.len();
@@ -39,15 +41,20 @@ pub(crate) fn with_indexes(
             }
         }
     }
-    if changed.indexes.len() > MAX_INDEXES {
-        let limit = MAX_INDEXES as u64;
-        let actual = changed.indexes.len() as u64;
-        return Err(Rejection::LimitExceeded { what: Limit::Indexes, limit, actual });
-    }
+    check_count(&changed.indexes)?;
     if changed != settings {
         changed.version += 1;
     }
     Ok(changed)
+}
+
+fn check_count(indexes: &[IndexSettings]) -> Result<(), Rejection> {
+    if indexes.len() > MAX_INDEXES {
+        let limit = MAX_INDEXES as u64;
+        let actual = indexes.len() as u64;
+        return Err(Rejection::LimitExceeded { what: Limit::Indexes, limit, actual });
+    }
+    Ok(())
 }
 
 /// Whether the indexes of a table are the same as in a repeated create request.
@@ -99,8 +106,11 @@ mod tests {
     #[test]
     fn the_number_of_indexes_is_limited() {
         let many: Vec<_> = (0..=MAX_INDEXES).map(|number| index(&format!("i{number}"), "$.a")).collect();
-        with_indexes(TableSettings::default(), &[], &many[1..]).unwrap();
-        let error = with_indexes(TableSettings::default(), &[], &many).unwrap_err();
+        let full = with_indexes(TableSettings::default(), &[], &many[1..]).unwrap();
+        let error = with_indexes(full, &[], &many[..1]).unwrap_err();
         assert!(matches!(error, Rejection::LimitExceeded { .. }));
+        let invalid = vec![IndexSettings::default(); MAX_INDEXES + 1];
+        let error = with_indexes(TableSettings::default(), &[], &invalid).unwrap_err();
+        assert!(matches!(error, Rejection::LimitExceeded { .. }), "none is examined: {error}");
     }
 }
