@@ -14,12 +14,14 @@ use internal::{Frame, Hello, Message};
 use parking_lot::Mutex;
 use prost::Message as _;
 use runtime::memory::Reservation;
-use state_machine::sizes::MAX_FRAME_BYTES;
+use state_machine::sizes::{MAX_FRAME_BYTES, MAX_MESSAGE_BYTES};
 
 use super::counters::Counters;
 
 /// The maximum number of messages in a frame.
 const MAX_FRAME_MESSAGES: usize = 1024;
+/// A frame with one message is longer than that by a tag and a length.
+const FRAME_OVERHEAD_BYTES: usize = 8;
 
 /// The maximum size of a send queue. Further messages are rejected at once.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +38,9 @@ pub enum PushError {
     /// The queue is full.
     #[error("the send queue is full")]
     Full,
+    /// The receiver would close the connection, which all users share.
+    #[error("the message is too large")]
+    TooLarge,
     /// The stream has ended.
     #[error("the stream has ended")]
     Closed,
@@ -130,6 +135,9 @@ impl State {
     fn push(&mut self, queued: QueuedMessage) -> Result<(), PushError> {
         if self.closed {
             return Err(PushError::Closed);
+        }
+        if queued.bytes + FRAME_OVERHEAD_BYTES > MAX_MESSAGE_BYTES {
+            return Err(PushError::TooLarge);
         }
         self.bytes += queued.bytes;
         self.queue.push_back(queued);
@@ -250,6 +258,15 @@ mod tests {
             let frame = frames.next().await.unwrap();
             assert_eq!(frame.messages.iter().map(|message| message.id).collect::<Vec<_>>(), [expected]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_message_that_the_receiver_would_reject_is_not_sent() {
+        let (queue, mut frames, _) = new_queue(ROOMY);
+        queue.open();
+        assert_eq!(queue.push(message(0, MAX_MESSAGE_BYTES)), Err(PushError::TooLarge));
+        queue.push(message(1, 10)).unwrap();
+        assert_eq!(frames.next().await.unwrap().messages[0].id, 1);
     }
 
     #[tokio::test]
