@@ -68,7 +68,11 @@ impl WatchStream {
                     return Err(status(Failure::new(Reason::ShuttingDown, message)));
                 }
                 request = next_request(&mut self.requests) => match request? {
-                    Some((request, _)) => self.handle(request).map_err(status)?,
+                    Some((request, _)) => {
+                        self.handle(request).map_err(status)?;
+                        // A request changes the watch of each partition.
+                        tokio::task::yield_now().await;
+                    }
                     None => self.requests = None,
                 },
                 response = self.watch.next() => {

@@ -68,6 +68,10 @@ pub fn decode(
         return Err(bad("it belongs to another table, or to a dropped one"));
     }
     let mut after = vec![None; usize::from(buckets.get())];
+    // Each range of a forged token could cover all buckets.
+    if bytes.len() / RANGE_BYTES > 2 * after.len() {
+        return Err(bad("it has too many ranges of buckets"));
+    }
     while bytes.len() >= RANGE_BYTES {
         let run = BucketRange { first: Bucket(bytes.get_u16()), last: Bucket(bytes.get_u16()) };
         let revision = bytes.get_u64();
@@ -146,6 +150,9 @@ mod tests {
         assert!(
             message(decode(&token(), cluster(), TABLE, BucketCount::new(8).unwrap())).contains("all buckets")
         );
+        let repeated = std::iter::repeat_n(RangePosition { buckets: range(0, 3), after: 9 }, 9);
+        let forged = encode(cluster(), TABLE, repeated);
+        assert!(message(decode(&forged, cluster(), TABLE, four())).contains("too many"));
         assert!(message(decode(b"x", cluster(), TABLE, four())).contains("truncated"));
         for at in 0..token().len() {
             let mut damaged = token().to_vec();

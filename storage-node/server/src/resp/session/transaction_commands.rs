@@ -1,11 +1,14 @@
 //! Transactions: WATCH, and the commands that are queued between MULTI and EXEC.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use internal::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use placement::Slot;
 use proto::failure;
 use redis_commands::reply::Reply;
 use redis_commands::spec::Merge;
+use runtime::admission::pacer::StepCount;
 use runtime::seams::clock;
 use state_machine::partition::execution::{WATCH, keys_of};
 
@@ -100,7 +103,9 @@ impl Session {
     }
 
     async fn read_watched(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
-        let is_new = |word: &&Bytes| !self.watched.iter().any(|watched| watched.key == **word);
+        StepCount(self.watched.iter().map(|watched| watched.key.len()).sum()).charge().await;
+        let watched: HashSet<&Bytes> = self.watched.iter().map(|watched| &watched.key).collect();
+        let is_new = |word: &&Bytes| !watched.contains(word);
         let new = words.iter().take(1).chain(words.iter().skip(1).filter(is_new));
         let new: Request = new.take(MAX_WATCHED_KEYS + 2).map(|word| Bytes::copy_from_slice(word)).collect();
         if self.watched.len() + new.len() > MAX_WATCHED_KEYS + 1 {
