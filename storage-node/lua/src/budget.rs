@@ -30,6 +30,8 @@ pub(crate) struct Budget {
     untimed_bytes: AtomicUsize,
     /// Below [`MAX_MEMORY_BYTES`], a script that needs more is only interrupted.
     memory_bytes: AtomicUsize,
+    /// The memory of all caught errors, which is outside of the interpreter. They may be alive or garbage.
+    error_bytes: AtomicUsize,
     abort: Mutex<Option<Error>>,
 }
 
@@ -43,6 +45,7 @@ impl Budget {
             steps_left,
             untimed_bytes: 0.into(),
             memory_bytes: MAX_MEMORY_BYTES.into(),
+            error_bytes: 0.into(),
             abort: Mutex::default(),
         }
     }
@@ -84,11 +87,7 @@ impl Budget {
 
     /// Checks that something outside of the interpreter fits beside it.
     pub(crate) fn check_size(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
-        if lua.used_memory() + bytes > self.memory_bytes.load(Relaxed) {
-            Err(self.out_of_memory())
-        } else {
-            Ok(())
-        }
+        if lua.used_memory() + bytes > self.available_bytes() { Err(self.out_of_memory()) } else { Ok(()) }
     }
 
     /// Runs an action during which this much memory is in use outside of the interpreter.
@@ -99,10 +98,25 @@ impl Budget {
         action: impl FnOnce() -> mlua::Result<T>,
     ) -> mlua::Result<T> {
         self.check_size(lua, bytes)?;
-        let limit = lua.set_memory_limit(self.memory_bytes.load(Relaxed) - bytes)?;
+        let limit = lua.set_memory_limit(self.available_bytes() - bytes)?;
         let result = action();
         lua.set_memory_limit(limit)?;
         result
+    }
+
+    /// Counts an error of this size until the interpreter is dropped.
+    pub(crate) fn count_error(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
+        self.error_bytes.fetch_add(bytes, Relaxed);
+        self.check_size(lua, 0)?;
+        lua.set_memory_limit(self.available_bytes()).map(drop)
+    }
+
+    pub(crate) fn error_bytes(&self) -> usize {
+        self.error_bytes.load(Relaxed)
+    }
+
+    fn available_bytes(&self) -> usize {
+        self.memory_bytes.load(Relaxed).saturating_sub(self.error_bytes())
     }
 
     pub(crate) fn out_of_time(&self) -> mlua::Error {

@@ -22,6 +22,8 @@ const MAX_IDLE_BYTES: usize = 8 << 20;
 /// An interpreter is dropped when its runs have taken this long in total. Otherwise many runs could collect strings
 /// with equal hashes, and loading a script or collecting garbage would then take quadratic time.
 const MAX_TOTAL_TIME: Duration = Duration::from_millis(250);
+/// An interpreter is also dropped when its errors have taken this much memory. Luau does not count it.
+const MAX_IDLE_ERROR_BYTES: usize = 256 << 10;
 /// All garbage is collected when the memory has grown by this much.
 const MAX_GROWTH_BYTES: usize = 16 << 20;
 /// The error of Luau at the memory limit.
@@ -70,7 +72,7 @@ impl Interpreter {
 
     /// Frees the memory of a large run. Returns whether the interpreter may be kept.
     pub(crate) fn shrink(&self, max_bytes: usize) -> bool {
-        if self.total_time > MAX_TOTAL_TIME {
+        if self.total_time > MAX_TOTAL_TIME || self.budget.error_bytes() > MAX_IDLE_ERROR_BYTES {
             return false;
         }
         let max_bytes = max_bytes.min(MAX_IDLE_BYTES);
@@ -219,7 +221,9 @@ fn caught(lua: &Lua, budget: &Budget, error: Value) -> mlua::Result<Value> {
         Value::String(message) if message.as_bytes().ends_with(OUT_OF_MEMORY) => Err(budget.out_of_memory()),
         Value::Error(wrapped) => {
             let mut cause = &**wrapped;
-            while let mlua::Error::CallbackError { cause: inner, .. } = cause {
+            while let mlua::Error::CallbackError { cause: inner, traceback } = cause {
+                // The script has the error, and this function a copy.
+                budget.count_error(lua, 2 * traceback.len())?;
                 cause = inner;
             }
             let message = match cause {

@@ -332,6 +332,19 @@ fn a_script_with_little_memory_is_interrupted_and_cannot_catch_that() {
 }
 
 #[test]
+fn the_tracebacks_of_caught_errors_count_as_memory() {
+    let mut server = Server::new();
+    let little = Environment { script_memory_bytes: Some(4 << 20), ..MemoryStore::environment(None) };
+    let script = format!(
+        "local t, f = {{}} function t.{}(n) if n > 0 then f(n - 1) else bit.band() end end f = select(2, next(t)) \
+         for i = 1, tonumber(ARGV[1]) do pcall(f, 19) end return 1",
+        "n".repeat(480)
+    );
+    assert_eq!(server.run_in(little, &["EVAL", &script, "0", "10"]), Ok(Reply::Integer(1)));
+    assert_eq!(server.run_in(little, &["EVAL", &script, "0", "1000"]), Err(Error::Interrupted));
+}
+
+#[test]
 fn variables_share_their_memory_with_texts_replies_and_commands() {
     let mut server = Server::new();
     server.eval("for i = 1, 20 do redis.call('rpush', 'list', ('a'):rep(1e6)) end");
