@@ -1,6 +1,6 @@
 //! The record of damaged and missing files. It is in the store, so it outlives the cluster.
 //!
-//! Every reader records a file that a manifest or an increment needs, and that it cannot use. Restores avoid
+//! Every reader records a file that a manifest or an increment needs, and that is damaged. Restores avoid
 //! these files, and new backups do not refer to them. A successful verification removes the record.
 
 use std::collections::BTreeSet;
@@ -19,8 +19,23 @@ pub(crate) async fn record(store: &Store, path: &str) -> Result<(), BackupError>
     store.folder(FOLDER).create_marker(path).await
 }
 
-/// Records a file if the result of its use is a permanent error. Returns the result.
+/// Records a file if the result of its use shows that it is damaged or missing. Returns the result.
 pub(crate) async fn record_failure<T>(
+    store: &Store,
+    path: &str,
+    result: Result<T, BackupError>,
+) -> Result<T, BackupError> {
+    match result {
+        Err(BackupError::Damaged { .. } | BackupError::NotFound(_)) => {
+            record_unreadable(store, path, result).await
+        }
+        // Only this reader may lack a key, or be too old.
+        result => result,
+    }
+}
+
+/// The same for every permanent error. A verification uses this, because a damaged header looks like another key.
+pub(crate) async fn record_unreadable<T>(
     store: &Store,
     path: &str,
     result: Result<T, BackupError>,

@@ -109,13 +109,27 @@ fn runs_of<'a>(
 }
 
 impl Catalog {
-    /// An increment that must exist. If it cannot be read, it is recorded as damaged.
+    /// An increment that must exist. It is recorded if it is damaged or missing.
     pub async fn increment(&self, number: u64) -> Result<BackupIncrement, BackupError> {
         damage::record_failure(self.store(), &increment_path(number), self.read_increment(number).await).await
     }
 
     pub(crate) async fn read_increment(&self, number: u64) -> Result<BackupIncrement, BackupError> {
         self.read_message(&increment_path(number), |found: &BackupIncrement| found.number == number).await
+    }
+
+    /// Whether the store has this increment, and not another one with its number.
+    pub async fn has_increment(&self, increment: &BackupIncrement) -> Result<bool, BackupError> {
+        match self.read_increment(increment.number).await {
+            Err(error) if error.is_permanent() => Ok(false),
+            stored => Ok(stored?.position == increment.position),
+        }
+    }
+
+    /// Like [`Self::increment`], but records every permanent error.
+    async fn verified_increment(&self, number: u64) -> Result<BackupIncrement, BackupError> {
+        let increment = self.read_increment(number).await;
+        damage::record_unreadable(self.store(), &increment_path(number), increment).await
     }
 
     /// Whether the increment is missing that precedes the one of this [`changes_path`].
@@ -153,7 +167,7 @@ impl Catalog {
     /// Compares the files of a few increments with all their checksums, and records the results.
     pub async fn verify_increments(&self, numbers: RangeInclusive<u64>) -> Result<(), BackupError> {
         let verify = |number| async move {
-            let increment = match self.increment(number).await {
+            let increment = match self.verified_increment(number).await {
                 Ok(increment) => increment,
                 Err(error) => return vec![Err(error)],
             };
@@ -171,7 +185,7 @@ impl Catalog {
 
     /// Records whether an increment is unreadable, or one of its files is missing or has another size.
     pub async fn check_increment(&self, number: u64) -> Result<(), BackupError> {
-        let increment = match self.increment(number).await {
+        let increment = match self.verified_increment(number).await {
             Err(error) if error.is_permanent() => return Ok(()),
             increment => increment?,
         };

@@ -10,6 +10,7 @@
 //!     increments/…, changes/…, marks/…       continuous backups: see [`increments`]
 //!     damaged/<path>                         empty: a reader has found this file damaged or missing
 //!     encrypted                              empty: nodes without a key must not write plain files
+//!     mounted                                empty, only in folders: this is not a bare mount point
 //!     names/<name>                           empty: the name of the cluster, for readers without its key
 //!
 //!   every file    header │ block … │ last block │ trailer

@@ -95,7 +95,7 @@ impl Inventory {
                     let entry = table.entry.as_ref().filter(|entry| entry.name == name)?;
                     let size = describe_size(std::slice::from_ref(table));
                     let time_ms = saved_ms(table);
-                    let is_restored = entry.restored.is_some();
+                    let is_restored = entry.restored.as_ref().is_some_and(|restored| !restored.is_partial);
                     let table =
                         TableEntry { table: entry.table, identity: entry.identity, ..TableEntry::default() };
                     Some((id.clone(), Some(SavedTable { table, is_restored, time_ms, size })))
@@ -352,7 +352,7 @@ struct SavedTable {
 }
 
 /// The table that a name means. A table that was dropped and created again may be empty, so the
-/// caller must choose. A table that was restored is the result of such a choice.
+/// caller must choose. A table that was restored with all its keys is the result of such a choice.
 fn choose(
     name: &str,
     backup: &str,

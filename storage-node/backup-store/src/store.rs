@@ -107,6 +107,11 @@ impl Store {
         connect::create_folder(url, cluster)
     }
 
+    /// Fails unless this node sees the folder that [`Self::create_folder`] has created for the cluster.
+    pub fn check_mount(url: &StoreUrl, cluster: ClusterId) -> Result<(), BackupError> {
+        connect::check_mount(url, cluster)
+    }
+
     /// Opens a store, without connecting to it. `credentials` is a folder with one file for each option of
     /// the object store, such as `aws_access_key_id`, and optionally `encryption_key`. Options that it does
     /// not have come from the environment.

@@ -412,6 +412,19 @@ async fn damage_is_known_from_the_first_read_until_the_file_is_verified() {
 }
 
 #[tokio::test]
+async fn only_a_verification_records_a_file_whose_key_is_missing() {
+    let store = Store::with_objects(Arc::new(InMemory::new()));
+    let [own, other] = [1, 2].map(|byte| catalog(store.with_key(key(byte))));
+    let file = write(&own, "one", &samples()).await;
+    let backup = back_up(&own, "one", vec![file.clone()]).await;
+    let is_damaged = async || Inventory::read(&own).await.unwrap().damage_in(&backup.tables).is_some();
+    assert!(matches!(read(&other, &file, None).await, Err(BackupError::Key(_))));
+    assert!(!is_damaged().await);
+    other.verify(&file).await.unwrap_err();
+    assert!(is_damaged().await);
+}
+
+#[tokio::test]
 async fn after_a_change_of_the_key_earlier_increments_are_left_out() {
     let store = Store::with_objects(Arc::new(InMemory::new()));
     let [old, new] = [1, 2].map(|byte| catalog(store.with_key(key(byte))));

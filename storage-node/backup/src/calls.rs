@@ -22,9 +22,9 @@ use proto::v1::{
 };
 use runtime::seams::{clock, random, threads};
 
-use super::Backups;
 use super::jobs::new_backup;
 use super::verification::VerifiedPart;
+use super::{Backups, mount};
 
 /// The maximum number of backups in a list.
 const MAX_LISTED_BACKUPS: usize = 1_000;
@@ -72,6 +72,10 @@ impl Backups {
         let deadline = clock::now() + SEARCH_TIME;
         let (catalog, store) = self.find_catalog(&source).await?;
         let mut inventory = Inventory::read(&catalog).await.map_err(to_failure)?;
+        if inventory.ids().is_empty() {
+            let url = store.parse().map_err(invalid)?;
+            mount::check(&*self.meta.state().await?, &url).map_err(to_failure)?;
+        }
         let is_single = !source.backup.is_empty();
         let ids = inventory.ids().iter().take(MAX_LISTED_BACKUPS).cloned();
         let ids = if is_single { vec![source.backup] } else { ids.collect() };

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup_store::increments::{self, continues, entry_in, is_continuous};
-use backup_store::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUrl};
+use backup_store::{BackupError, Catalog, IncrementLog, Inventory, StoreUrl};
 use bytes::Bytes;
 use control::meta_leader::MetaLeader;
 use control::node_calls::NodeCalls;
@@ -34,7 +34,7 @@ use super::plan::automatic::{has_begun, saved_in};
 use super::plan::buckets::{all_buckets, without};
 use super::plan::saved_history::NewIncrement;
 use super::plan::timeline::next_position;
-use super::{Stores, moment};
+use super::{Stores, moment, mount};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How often a node checks whether it is the metadata leader, and has to add one.
@@ -192,13 +192,14 @@ impl Increments {
         let url = self.stores.url().ok_or_else(|| Problem("the cluster has no backup store".to_owned()))?;
         let cluster = self.meta.applied_state().and_then(|state| state.cluster());
         let cluster = cluster.ok_or_else(|| Problem("this node is not the metadata leader".to_owned()))?;
-        Store::create_folder(&url, Some(cluster))?;
+        let has_succeeded = std::mem::take(&mut attempts.has_succeeded);
+        mount::prepare(&self.meta, &url).await?;
         let catalog = Catalog::new(self.stores.open(&url)?, cluster);
         catalog.check_encryption().await?;
-        let has_succeeded = std::mem::take(&mut attempts.has_succeeded);
         let mut last = match self.last_in(&url).filter(|_| has_succeeded) {
-            Some(last) => last,
-            None => Arc::new(last_increment(&catalog).await?),
+            // Another copy of the folder may have been mounted since.
+            Some(last) if !url.is_folder() || catalog.has_increment(&last).await? => last,
+            _ => Arc::new(last_increment(&catalog).await?),
         };
         let state = self.meta.state().await?;
         let started_ms = self.meta.common_ms(&state);

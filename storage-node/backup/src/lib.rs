@@ -35,6 +35,7 @@ mod job_driver;
 mod jobs;
 mod moment;
 mod monitor;
+mod mount;
 mod plan;
 mod restore_calls;
 mod restorer;

@@ -22,10 +22,10 @@ use proto::v1::{BackupJob, TableEntry};
 use runtime::seams::clock;
 use tokio::time::Instant;
 
-use super::Stores;
 use super::increments::{Increments, tables};
 use super::jobs::{Problem, new_automatic_backup};
 use super::plan::automatic::Coverage;
+use super::{Stores, mount};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the store is checked, and how soon after an error.
@@ -158,6 +158,7 @@ impl BackupMonitor {
             known.check = None;
             known.next_check = Some(clock::now() + RETRY_INTERVAL);
             known.failed_checks += 1;
+            mount::check(state, store)?;
             let catalog = Catalog::new(self.stores.open(store)?, cluster);
             let latest_ms = ended.map_or(now_ms, |job| job.ended_ms.max(now_ms));
             let inventory = Inventory::read(&catalog).await?;

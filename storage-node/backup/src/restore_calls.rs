@@ -69,6 +69,7 @@ impl Backups {
         let mut restore =
             TableRestore { start, end, started_ms: self.clocks.now_ms(), ..in_store(restore, &store) };
         if !restore.start.is_empty() || !restore.end.is_empty() {
+            restore.is_partial = true;
             let parts = ["keys outside the requested range were left out".to_owned(), restore.left_out];
             restore.left_out = join(parts.into_iter().filter(|part| !part.is_empty()));
         }

@@ -13,6 +13,17 @@ use super::restores::is_same_request;
 use super::state::{CommandOutcome, MetaState};
 
 impl MetaState {
+    /// The URL of the last `file://` store in which the cluster has created its folder.
+    pub fn backup_folder(&self) -> &str {
+        &self.backup_folder
+    }
+
+    pub(super) fn record_backup_folder(&mut self, url: String) -> CommandOutcome {
+        self.backup_folder = url;
+        self.mark_changed(RecordKey::Head);
+        CommandOutcome::done()
+    }
+
     /// The running or last job.
     pub fn job(&self) -> Option<&BackupJob> {
         self.job.as_ref()

@@ -246,6 +246,7 @@ impl MetaState {
             next_end: self.counters.end,
             pruned_revision: self.changes.pruned().0,
             timeline_position: Some(self.timeline_position),
+            backup_folder: self.backup_folder.clone(),
         }
     }
 
@@ -317,6 +318,7 @@ impl MetaState {
             end: head.next_end,
         };
         self.timeline_position = head.timeline_position.unwrap_or_default();
+        self.backup_folder.clone_from(&head.backup_folder);
         self.changes = ChangeIndex::with_pruned(Revision(head.pruned_revision));
     }
 

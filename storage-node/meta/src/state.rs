@@ -62,6 +62,8 @@ pub struct MetaState {
     pub(super) restore_tests: Vec<BackupJob>,
     /// The last increment of continuous backup that was announced.
     pub(super) timeline_position: TimelinePosition,
+    /// The last `file://` store in which the cluster has created its folder.
+    pub(super) backup_folder: String,
     /// The running or last scrub; none: it was never scheduled.
     pub(super) scrub: Option<StoredScrub>,
     /// What happened to the cluster.
@@ -144,6 +146,7 @@ impl Default for MetaState {
             job: None,
             restore_tests: Vec::new(),
             timeline_position: TimelinePosition::default(),
+            backup_folder: String::new(),
             scrub: None,
             events: EventLog::default(),
             // Id 0 is reserved: for tables and partitions it is the meta group, for replicas and
@@ -202,6 +205,7 @@ impl MetaState {
             Command::RecordEvents(record) => Ok(self.record_events(record)),
             Command::RecordScrub(scrub) => Ok(self.record_scrub(scrub)),
             Command::AnnounceIncrement(position) => Ok(self.announce_increment(position)),
+            Command::RecordBackupFolder(url) => Ok(self.record_backup_folder(url)),
             Command::SkipIds(_) => Ok(self.skip_ids()),
         };
         assert!(Some(self.counters.replica) >= next_replica, "a command lets replica ids be reused");

@@ -160,6 +160,7 @@ type TableRestore struct {
 	LeftOut             string                 `protobuf:"bytes,15,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	Identity            uint64                 `protobuf:"fixed64,16,opt,name=identity,proto3" json:"identity,omitempty"`
 	DefinitionIncrement uint64                 `protobuf:"varint,17,opt,name=definition_increment,json=definitionIncrement,proto3" json:"definition_increment,omitempty"`
+	IsPartial           bool                   `protobuf:"varint,18,opt,name=is_partial,json=isPartial,proto3" json:"is_partial,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -311,6 +312,13 @@ func (x *TableRestore) GetDefinitionIncrement() uint64 {
 		return x.DefinitionIncrement
 	}
 	return 0
+}
+
+func (x *TableRestore) GetIsPartial() bool {
+	if x != nil {
+		return x.IsPartial
+	}
+	return false
 }
 
 type Addresses struct {
@@ -1254,7 +1262,7 @@ const file_trilith_client_wire_admin_proto_rawDesc = "" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x16\n" +
 	"\x06backup\x18\x03 \x01(\tR\x06backup\x12!\n" +
-	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\"\x87\x04\n" +
+	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\"\xa6\x04\n" +
 	"\fTableRestore\x129\n" +
 	"\x06source\x18\x01 \x01(\v2!.trilith.client.wire.BackupSourceR\x06source\x12\x14\n" +
 	"\x05table\x18\x02 \x01(\rR\x05table\x12\x14\n" +
@@ -1274,7 +1282,9 @@ const file_trilith_client_wire_admin_proto_rawDesc = "" +
 	"\x05items\x18\x0e \x01(\x04H\x00R\x05items\x88\x01\x01\x12\x19\n" +
 	"\bleft_out\x18\x0f \x01(\tR\aleftOut\x12\x1a\n" +
 	"\bidentity\x18\x10 \x01(\x06R\bidentity\x121\n" +
-	"\x14definition_increment\x18\x11 \x01(\x04R\x13definitionIncrementB\b\n" +
+	"\x14definition_increment\x18\x11 \x01(\x04R\x13definitionIncrement\x12\x1d\n" +
+	"\n" +
+	"is_partial\x18\x12 \x01(\bR\tisPartialB\b\n" +
 	"\x06_items\"\x96\x01\n" +
 	"\tAddresses\x12\x12\n" +
 	"\x04grpc\x18\x01 \x01(\tR\x04grpc\x12\x12\n" +

@@ -733,6 +733,9 @@ pub struct TableRestore {
     /// The increment with the definition of the table at the restored time. 0: the backup has it.
     #[prost(uint64, tag = "17")]
     pub definition_increment: u64,
+    /// Only a range of keys is restored. Unlike `start` and `end`, this stays set after the restore.
+    #[prost(bool, tag = "18")]
+    pub is_partial: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreProgress {

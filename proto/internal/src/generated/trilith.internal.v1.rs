@@ -1079,7 +1079,7 @@ pub struct QueryCursor {
 pub struct MetaCommand {
     #[prost(
         oneof = "meta_command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 35, 36, 37, 38, 39, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 35, 36, 37, 38, 39, 40, 41"
     )]
     pub command: ::core::option::Option<meta_command::Command>,
 }
@@ -1150,6 +1150,9 @@ pub mod meta_command {
         AnnounceIncrement(super::TimelinePosition),
         #[prost(message, tag = "40")]
         SkipIds(super::SkipIds),
+        /// The URL of a `file://` store in which the cluster has created its folder.
+        #[prost(string, tag = "41")]
+        RecordBackupFolder(::prost::alloc::string::String),
     }
 }
 /// Creates the cluster. A repeated command with the same id has no effect.
@@ -1613,6 +1616,9 @@ pub struct StoredHead {
     /// The last increment that was announced.
     #[prost(message, optional, tag = "10")]
     pub timeline_position: ::core::option::Option<TimelinePosition>,
+    /// The URL of the last `file://` store in which the cluster has created its folder.
+    #[prost(string, tag = "11")]
+    pub backup_folder: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredSettings {

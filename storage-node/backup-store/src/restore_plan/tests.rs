@@ -268,6 +268,11 @@ async fn a_table_that_was_created_again_does_not_hide_the_dropped_one() {
     history.tables[0] = TableEntry { restored: Some(TableRestore::default()), ..entry(4, "orders") };
     history.run_until(660).await.back_up().await;
     assert_eq!(history.plan("", "").await, Ok([660, 0, 0, 660]));
+
+    let partial = TableRestore { is_partial: true, ..TableRestore::default() };
+    history.tables[0] = TableEntry { restored: Some(partial), ..entry(5, "orders") };
+    history.run_until(670).await.back_up().await;
+    history.assert_error("", "several tables").await;
 }
 
 #[tokio::test]

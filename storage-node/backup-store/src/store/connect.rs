@@ -21,6 +21,8 @@ use crate::{BackupError, StoreUrl};
 
 /// The file with the key that encrypts backups.
 const ENCRYPTION_KEY: &str = "encryption_key";
+/// An empty file in the folder of a cluster. An empty mount point lacks it.
+const MOUNT_MARKER: &str = "mounted";
 /// A failed request is repeated this often. The callers repeat their work after that.
 const MAX_RETRIES: usize = 3;
 /// A failed request is not repeated after this time. One request takes at most 30 s, which is the default
@@ -106,7 +108,21 @@ pub(crate) fn create_folder(url: &StoreUrl, cluster: Option<ClusterId>) -> Resul
     let cannot_create =
         |error: io::Error| BackupError::Options(format!("cannot create {}: {error}", folder.display()));
     // Nodes with different users can share a group.
-    fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder).map_err(cannot_create)
+    fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder).map_err(cannot_create)?;
+    if cluster.is_some() {
+        fs::File::create(folder.join(MOUNT_MARKER)).map_err(cannot_create)?;
+        fs::File::open(&folder).and_then(|folder| folder.sync_all()).map_err(cannot_create)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn check_mount(url: &StoreUrl, cluster: ClusterId) -> Result<(), BackupError> {
+    let marker = folder(url)?.join(cluster.to_string()).join(MOUNT_MARKER);
+    fs::metadata(&marker).map(drop).map_err(|error| BackupError::Store {
+        action: "have",
+        path: marker.display().to_string(),
+        why: format!("{error}: mount the store on all nodes, or create this file if the folder was replaced"),
+    })
 }
 
 fn folder(url: &StoreUrl) -> Result<PathBuf, BackupError> {

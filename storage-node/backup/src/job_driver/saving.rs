@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use backup_store::increments::is_continuous;
-use backup_store::{BackupError, Catalog, Inventory, Store};
+use backup_store::{BackupError, Catalog, Inventory};
 use bytes::Bytes;
 use control::meta_leader::ClusterView;
 use futures::future::join_all;
@@ -20,8 +20,8 @@ use tokio::time::Instant;
 
 use super::{JobDriver, Problem, Step};
 use crate::increments::tables_of;
-use crate::moment;
 use crate::plan::buckets::{self, Collection};
+use crate::{moment, mount};
 
 /// The pause between two attempts to take a common moment. After the last one, partitions get their own.
 const MOMENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,10 +53,11 @@ impl JobDriver {
         if self.stores.url().is_none() && !has_store(state) {
             return Ok(Step::End("the setting backup_store was removed".to_owned()));
         }
+        mount::prepare(&self.meta, &job.source.clone().unwrap_or_default().store.parse()?).await?;
         let known = self.backup.take().filter(|backup| backup.id == job.id);
         let mut backup = match known {
             Some(backup) => backup,
-            None => match self.begin_backup(job, state).await? {
+            None => match self.begin_backup(job).await? {
                 ControlFlow::Continue(backup) => backup,
                 ControlFlow::Break(failure) => return Ok(Step::End(failure)),
             },
@@ -70,13 +71,8 @@ impl JobDriver {
     }
 
     /// Begins a backup, or continues that of an earlier metadata leader. It can also end, as in [`Step::End`].
-    async fn begin_backup(
-        &self,
-        job: &BackupJob,
-        state: &MetaState,
-    ) -> Result<ControlFlow<String, Backup>, Problem> {
+    async fn begin_backup(&self, job: &BackupJob) -> Result<ControlFlow<String, Backup>, Problem> {
         let source = job.source.clone().unwrap_or_default();
-        Store::create_folder(&source.store.parse()?, state.cluster())?;
         let catalog = self.open(&source)?;
         catalog.check_encryption().await?;
         let cannot_continue = |error| Ok(ControlFlow::Break(format!("the backup cannot continue: {error}")));
@@ -346,6 +342,8 @@ fn has_store(state: &MetaState) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use backup_store::Store;
+
     use backup_store::StoreUrl;
     use placement::ClusterId;
 

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use backup_store::Store;
 use e2e::disk::Disk;
 use e2e::s3::S3Server;
@@ -15,7 +15,10 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use trilith_client::PutOptions;
 
-use super::{BackupStore, admin, await_job, check_restored, contents, progress, start_backup, start_restore};
+use super::{
+    BackupStore, admin, await_job, check_restored, contents, progress, run, run_all, start_backup,
+    start_restore,
+};
 
 /// The longest write while the store fails. It includes the moment of the backup.
 const MAX_WRITE: Duration = Duration::from_secs(1);
@@ -37,6 +40,42 @@ async fn a_backup_waits_for_a_folder_that_is_away_or_full() -> anyhow::Result<()
     let disk = Disk::mount(DISK_MIB)?;
     let faults = [(Fault::Away, "cannot be opened"), (Fault::Full(&disk), "No space left")];
     check(&scenario, BackupStore::folder(disk.path())?, &faults).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_saved_to_an_empty_mount_point() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mount_point = folder.path().to_owned();
+    let elsewhere = mount_point.with_extension("moved");
+    let store = BackupStore::Folder(folder);
+    let mut cluster = store.node_with_orders().await?;
+    cluster.stop(0).await?;
+    fs::rename(&mount_point, &elsewhere)?;
+    fs::create_dir(&mount_point)?;
+    cluster.start(0).await?;
+    cluster.await_healthy().await?;
+
+    run_all(&cluster, &["put -t orders unmounted 1"]).await?;
+    for line in ["backup mark lost", "backup list"] {
+        let error = run(&cluster, line).await?.success().err().context("the command has succeeded")?;
+        ensure!(format!("{error:#}").contains("mount the store"), "{line}: {error:#}");
+    }
+    let admin = admin(&cluster)?;
+    let id = start_backup(&admin).await?;
+    until("the backup names the mount", async || {
+        let (status, _) = progress(&admin, &id).await?;
+        ensure!(status.problem.contains("mount the store"), "{status:?}");
+        Ok(())
+    })
+    .await?;
+
+    fs::remove_dir(&mount_point).context("the node has written to the mount point")?;
+    fs::rename(&elsewhere, &mount_point)?;
+    await_job(&admin, &id).await?;
+    let lines = ["put -t orders mounted 1", "backup mark last", "restore orders --as copy --to last"];
+    let restored = run_all(&cluster, &lines).await?;
+    ensure!(restored.contains("3 items"), "{restored}");
+    cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
