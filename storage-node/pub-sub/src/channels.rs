@@ -154,7 +154,7 @@ impl Channels {
         DeliverMessagesResponse { receivers }
     }
 
-    /// Lists subscriptions, without a check of rights. The sender has rejected an invalid pattern.
+    /// Lists the subscriptions that the caller may read. The sender has rejected an invalid pattern.
     pub async fn list(&self, request: &ListSubscriptionsRequest) -> ListSubscriptionsResponse {
         let mut response = ListSubscriptionsResponse::default();
         let Ok(pattern) = request.pattern.clone().map(glob::Pattern::parse).transpose() else {
@@ -175,7 +175,13 @@ impl Channels {
         };
         let mut bytes = 0;
         while let Some((name, subscribers)) = next() {
-            StepCount(name.len()).charge().await;
+            StepCount(name.len() + request.readable.len()).charge().await;
+            // Other names must affect neither the limit nor the time of matches, which would reveal them.
+            let prefix =
+                if request.kind() == SubscriptionKind::Pattern { glob::literal_prefix(&name) } else { &name };
+            if !request.readable.iter().any(|readable| prefix.starts_with(readable)) {
+                continue;
+            }
             if let Some(pattern) = &pattern
                 && !self.pacer.matches(pattern, &name).await
             {
@@ -443,6 +449,25 @@ mod tests {
     fn batch(sequence: u64, payload: &'static str) -> DeliverMessagesRequest {
         let message = PublishedMessage { channel: Some(channel("t", Channel, "a")), payload: payload.into() };
         DeliverMessagesRequest { sequence, messages: vec![message], ..DeliverMessagesRequest::default() }
+    }
+
+    #[test]
+    fn unreadable_channels_do_not_count_for_the_size_of_a_list() {
+        let channels = channels();
+        let (mut subscriber, _) = subscribe(&channels, 1, Channel, "own/a");
+        subscriber.add(Channel, vec![b'h'; MAX_LIST_BYTES].into());
+        let list = |readable: &'static str| {
+            let request = ListSubscriptionsRequest {
+                table: "t".to_owned(),
+                kind: Channel.into(),
+                readable: vec![readable.into()],
+                ..ListSubscriptionsRequest::default()
+            };
+            let response = channels.list(&request).now_or_never().unwrap();
+            (response.subscriptions.len(), response.is_truncated)
+        };
+        assert_eq!(list("own/"), (1, false));
+        assert_eq!(list(""), (0, true));
     }
 
     /// Nothing yields outside of a runtime.

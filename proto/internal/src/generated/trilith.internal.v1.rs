@@ -3412,6 +3412,9 @@ pub struct ListSubscriptionsRequest {
     /// Only names that match this pattern.
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub pattern: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The prefixes that the caller may read. A pattern is listed if all channels that it matches have one.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub readable: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListSubscriptionsResponse {

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use internal::{ListSubscriptionsRequest, PubSubChannel};
 use proto::{Right, failure};
 use redis_commands::arguments::{is, quoted, rest, word};
-use redis_commands::glob::{Pattern, literal_prefix};
+use redis_commands::glob::Pattern;
 use redis_commands::reply::{Reply, Version};
 use runtime::admission::pacer::StepCount;
 use runtime::security::access::Action;
@@ -274,7 +274,8 @@ async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Res
     let arguments = rest(&words, 2);
     let is_shard = is(subcommand, "SHARDCHANNELS") || is(subcommand, "SHARDNUMSUB");
     let kind = if is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
-    let mut request = ListSubscriptionsRequest { table, kind: kind.into(), names: Vec::new(), pattern: None };
+    let mut request =
+        ListSubscriptionsRequest { table, kind: kind.into(), ..ListSubscriptionsRequest::default() };
     if (is(subcommand, "CHANNELS") || is(subcommand, "SHARDCHANNELS")) && arguments.len() <= 1 {
         request.pattern = parse_patterns(&operations, &request.table, arguments)
             .await?
@@ -308,12 +309,11 @@ async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Res
 async fn count_subscribers(
     operations: &Operations,
     arguments: &[Bytes],
-    request: ListSubscriptionsRequest,
+    mut request: ListSubscriptionsRequest,
 ) -> Result<BTreeMap<Bytes, u64>, CommandError> {
     let member = admit(operations, arguments).await?;
-    let policy = operations.node().access.policy();
-    let table = request.table.clone();
-    let has_patterns = request.kind() == SubscriptionKind::Pattern;
+    request.readable =
+        operations.node().access.policy().readable_prefixes(operations.caller(), &request.table);
     let mut counts = BTreeMap::<Bytes, u64>::new();
     let mut responses = member.ask_nodes(member.node_ids(), request).boxed();
     while let Some((_, response)) = responses.next().await {
@@ -322,10 +322,7 @@ async fn count_subscribers(
             return Err(CommandError::new("there are too many subscriptions to list them"));
         }
         for listed in response.subscriptions {
-            let prefix = if has_patterns { literal_prefix(&listed.name) } else { &listed.name[..] };
-            if policy.may_read(operations.caller(), &table, prefix) {
-                *counts.entry(listed.name).or_default() += listed.subscribers;
-            }
+            *counts.entry(listed.name).or_default() += listed.subscribers;
         }
     }
     Ok(counts)
