@@ -127,10 +127,10 @@ impl Connection {
         Err(last_error.unwrap_or_else(|| Error::Unavailable("no pod has an address yet".into())))
     }
 
-    /// Reads the identity of the node at an address.
+    /// Reads the identity of the node at an address, also if its cluster has no majority.
     pub async fn identify(&self, address: &str) -> Result<ReportedIdentity, Error> {
         let admin = self.client.admin_at(address).with_deadline(IDENTITY_TIMEOUT);
-        let status = admin.status(v1::StatusRequest::default()).await?;
+        let status = admin.status(v1::StatusRequest { source: v1::StatusSource::AskedNode.into() }).await?;
         if status.cluster.is_empty() {
             return Ok(ReportedIdentity::NoCluster);
         }

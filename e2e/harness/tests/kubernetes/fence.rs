@@ -1,12 +1,13 @@
 //! Scenario 20. A node is fenced: its process stops, its pod and its volume stay, and it is not
 //! replaced. A second node cannot be fenced. When the fence is removed, the same node is back.
-//! With two fenced nodes, the third one leaves the Service, and the plugin still reaches it.
+//! With two fenced nodes, the third one leaves the Service and cannot be evicted. The plugin still reaches it.
 
 use anyhow::{Context as _, ensure};
 use crds::KVCluster;
 use crds::annotations::FENCED;
 use e2e::kubernetes::{Stage, pods, samples};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -65,6 +66,10 @@ async fn lose_the_majority(stage: &mut Stage) -> anyhow::Result<()> {
     stage.await_check("the last node leaves the Service", SURVIVOR, check).await?;
     let value = stage.kubectl_trilith(&["get", "--stale", "survivor"]).await?.success()?;
     ensure!(value.trim() == "7", "the stale read returned {value:?}");
+    stage.await_condition::<KVCluster>("orders", "Available", "False").await?;
+    let budget = stage.api::<PodDisruptionBudget>().get("orders").await?;
+    let policy = budget.spec.and_then(|spec| spec.unhealthy_pod_eviction_policy);
+    ensure!(policy.as_deref() == Some("IfHealthyBudget"), "a drain can evict the last node: {policy:?}");
     fence(stage, &Value::Null).await?;
     stage.await_settled("orders").await?;
     ensure!(stage.pod(SURVIVOR).await?.uid() == before, "the last node was restarted");
