@@ -26,9 +26,9 @@ pub const ROTATE_PEERS_CA: &str = "kv.trilith.dev/rotate-peers-ca";
 pub const COPY_OF: &str = "kv.trilith.dev/copy-of";
 /// On a pod and its template: the hash of all declared inputs that need a restart when they change.
 pub const INPUTS_HASH: &str = "kv.trilith.dev/inputs-hash";
-/// On a pod and its template: the hash of the image pull settings. It matters only for a pod that
-/// is not running.
-pub const PULL_HASH: &str = "kv.trilith.dev/pull-hash";
+/// On a pod and its template: the hash of the image pull settings and of `spread`. It matters only
+/// for a pod that is not running.
+pub const START_HASH: &str = "kv.trilith.dev/start-hash";
 /// On a claim: the id of the cluster that owns the data. It is written before a pod first uses the
 /// claim.
 pub const CLUSTER_ID: &str = "kv.trilith.dev/cluster-id";

@@ -23,8 +23,8 @@ pub struct Intent {
     pub uid: ClusterId,
     /// The pools, in the order of the spec.
     pub pools: Vec<PoolIntent>,
-    /// The hash of the image pull settings.
-    pub pull: String,
+    /// The hash of the settings for the start of a pod.
+    pub start: String,
     /// Whether the operator may only update the status.
     pub paused: bool,
     /// Whether all pods are stopped and the claims kept.
@@ -124,7 +124,7 @@ impl From<&ValidCluster> for Intent {
             name: cluster.name.clone(),
             uid: cluster.uid,
             pools: pools.collect(),
-            pull: inputs::pull_hash(cluster),
+            start: inputs::start_hash(cluster),
             paused: cluster.paused,
             hibernate: cluster.hibernate,
             update: UpdateIntent {

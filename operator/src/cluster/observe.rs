@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crds::annotations::{
-    CLUSTER_ID, FENCED, FIRST_CLAIM, INPUTS_HASH, KUBECTL_RESTARTED_AT, NODE_ID, POOL, PULL_HASH,
-    REMOVED_NODE, RESTARTED_AT,
+    CLUSTER_ID, FENCED, FIRST_CLAIM, INPUTS_HASH, KUBECTL_RESTARTED_AT, NODE_ID, POOL, REMOVED_NODE,
+    RESTARTED_AT, START_HASH,
 };
 use crds::cluster::SecurityMode;
 use crds::cluster::status::NodeState;
@@ -428,7 +428,7 @@ fn pod_at(seat: Seat, pod: &core::Pod) -> Pod {
         uid: pod.uid().unwrap_or_default(),
         machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         inputs: pod.annotations().get(INPUTS_HASH).cloned().unwrap_or_default(),
-        pull: pod.annotations().get(PULL_HASH).cloned().unwrap_or_default(),
+        start: pod.annotations().get(START_HASH).cloned().unwrap_or_default(),
         restarts: restart_requests(Some(pod.annotations())),
         fenced: fenced(Some(pod.annotations())).contains(&name),
         created: pod.creation_timestamp().map_or(0, |time| time.0.as_second()),
@@ -556,7 +556,7 @@ fn template_of(set: &StatefulSet) -> PoolTemplate {
     let hash = |name: &str| of_pool.or(template).and_then(|annotations| annotations.get(name).cloned());
     PoolTemplate {
         inputs: hash(INPUTS_HASH).unwrap_or_default(),
-        pull: hash(PULL_HASH).unwrap_or_default(),
+        start: hash(START_HASH).unwrap_or_default(),
         restarted_at: restart_requests(template).cluster,
         fenced: fenced(template),
         update: record,

@@ -164,8 +164,8 @@ pub struct Pod {
     pub machine: Option<String>,
     /// The hash of the declared inputs in its template.
     pub inputs: String,
-    /// The hash of the image pull settings.
-    pub pull: String,
+    /// The hash of the settings for the start of a pod.
+    pub start: String,
     /// The last requests for a restart before the pod was created.
     pub restarts: RestartRequests,
     /// Whether the process of the node does not run, although the pod does.
@@ -339,8 +339,8 @@ pub struct Placement {
 pub struct PoolTemplate {
     /// The hash of its inputs.
     pub inputs: String,
-    /// The hash of its image pull settings.
-    pub pull: String,
+    /// The hash of its settings for the start of a pod.
+    pub start: String,
     /// The last request of the `KVCluster` for a restart.
     pub restarted_at: Option<String>,
     /// The names of the nodes whose processes do not run.

@@ -43,8 +43,8 @@ pub struct FailedChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum FailureCause {
-    /// The image could not be pulled with the pull settings that have this hash. Other ones may help.
-    MissingImage { pull: String },
+    /// The image could not be pulled with the settings that have this hash. Other ones may help.
+    MissingImage { start: String },
     /// No free machine suited the change. A further one may help.
     MissingMachine,
     /// Only another spec helps.

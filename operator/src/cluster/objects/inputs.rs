@@ -65,10 +65,10 @@ pub fn hash(cluster: &ValidCluster, pool: &ValidPool) -> String {
     })
 }
 
-/// The hash of the image pull settings. It is separate, because a running node already has its
-/// image: a change only recreates pods that wait for their image.
-pub fn pull_hash(cluster: &ValidCluster) -> String {
-    hash_of(&(cluster.image_pull_policy, &cluster.image_pull_secrets))
+/// The hash of the settings for the start of a pod. It is separate, because a running node has its
+/// image and its machine: a change only recreates pods that wait for one of them.
+pub fn start_hash(cluster: &ValidCluster) -> String {
+    hash_of(&(cluster.image_pull_policy, &cluster.image_pull_secrets, cluster.spread))
 }
 
 /// A short hash of the JSON of a value. All maps in the value are sorted.

@@ -1,6 +1,6 @@
 //! The pod of a node.
 
-use crds::annotations::{FENCED, INPUTS_HASH, PULL_HASH};
+use crds::annotations::{FENCED, INPUTS_HASH, START_HASH};
 use crds::cluster::{ImagePullPolicy, Spread};
 use k8s_openapi::DeepMerge;
 use k8s_openapi::api::core::v1::{
@@ -61,7 +61,7 @@ pub fn template(cluster: &ValidCluster, pool: &ValidPool, has_zones: bool) -> Po
     labels.extend(labels::of_pool(&cluster.name, &pool.spec.name));
     let mut annotations = declared.annotations.clone();
     annotations.insert(INPUTS_HASH.to_owned(), inputs::hash(cluster, pool));
-    annotations.insert(PULL_HASH.to_owned(), inputs::pull_hash(cluster));
+    annotations.insert(START_HASH.to_owned(), inputs::start_hash(cluster));
     PodTemplateSpec {
         metadata: Some(inherit(
             &cluster.inherited_metadata,

@@ -82,7 +82,8 @@ fn find_foreign_data(observed: &ObservedCluster) -> Option<Problem> {
         Identity::OtherCluster(cluster) => Some(Problem {
             reason: Reason::Blocked,
             message: format!(
-                "{} holds data of another cluster, {cluster}: give it an empty claim, or declare that cluster",
+                "{} holds data of another cluster, {cluster}: give it an empty claim, or set the label \
+                 kv.trilith.dev/cluster-id of all claims to that id",
                 pod.name
             ),
         }),

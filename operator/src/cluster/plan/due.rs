@@ -54,9 +54,9 @@ pub(super) fn has_lost_its_labels(intent: &Intent, observed: &ObservedCluster, s
         && machine_closed_for(observed, seat).is_some_and(|seconds| seconds >= intent.repair.delay)
 }
 
-/// Whether a pod waits for its image and the pull settings have changed since.
-pub(super) fn can_retry_pull(intent: &Intent, pod: &Pod) -> bool {
-    pod.lacks_image && pod.pull != intent.pull
+/// Whether a pod waits for its image or a machine, and the settings for its start have changed since.
+pub(super) fn can_retry_start(intent: &Intent, pod: &Pod) -> bool {
+    (pod.lacks_image || pod.is_unschedulable()) && pod.start != intent.start
 }
 
 /// Whether a pod is not waited for: it runs no node of the cluster, and is not about to.

@@ -34,7 +34,7 @@ fn lasting_failure<'a>(
 ) -> Option<&'a FailedChange> {
     let failed = observed.templates.get(pool)?.update.failure_of(&intent.pool(pool)?.inputs)?;
     let lasts = match &failed.cause {
-        FailureCause::MissingImage { pull } => *pull == intent.pull,
+        FailureCause::MissingImage { start } => *start == intent.start,
         FailureCause::MissingMachine => !observed.has_free_machine(pool),
         FailureCause::Other => true,
     };

@@ -131,7 +131,7 @@ fn is_current(intent: &Intent, observed: &ObservedCluster, preflight: &Preflight
         AnyMachine => !observed.is_on_lost_machine(pod),
     };
     intent.pool(&seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
-        && pod.pull == intent.pull
+        && pod.start == intent.start
         && is_scope_usable
         && !(preflight.was_given_up
             && pod.is_overdue(observed.now, intent.update.timeout.saturating_add(FAILURE_SECONDS)))

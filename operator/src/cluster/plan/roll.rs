@@ -18,7 +18,7 @@ use crate::dataplane::{ClusterView, NodeView};
 
 use super::admission::is_correction_rejected;
 use super::displaced::{is_displaced, release_template};
-use super::due::{can_retry_pull, due_pods, is_absent, is_restart_requested, outdated, updated};
+use super::due::{can_retry_start, due_pods, is_absent, is_restart_requested, outdated, updated};
 use super::failed_change::{rolled_back_problem, was_rolled_back};
 use super::rollback::{roll_back, rolled_back_pods};
 use super::{Decision, Gate, Problem, Step, add_new_steps, admission, preflight};
@@ -162,7 +162,8 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &ObservedCluster) ->
         return Decision::Nothing;
     }
     let failed = rolled_back_pods(intent, observed).find(|pod| pod.is_stuck(observed.now));
-    if let Some(pod) = failed.filter(|pod| !can_retry_pull(intent, pod)) {
+    let is_retried = |pod: &Pod| can_retry_start(intent, pod) && !is_displaced(intent, observed, &pod.seat);
+    if let Some(pod) = failed.filter(|pod| !is_retried(pod)) {
         return Decision::Act(vec![restart_stuck(pod)]);
     }
     // A pod that is only starting, with a template that is known to be good, may be needed for a
@@ -175,11 +176,11 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &ObservedCluster) ->
     let corrected = outdated(intent, observed).filter(|pod| {
         pod.is_stuck(observed.now) && !starts(pod) && !was_rolled_back(intent, observed, &pod.seat.pool)
     });
-    let repullable = updated(intent, observed).filter(|pod| can_retry_pull(intent, pod));
+    let retried = updated(intent, observed).filter(|pod| can_retry_start(intent, pod));
     let may_restart = |pod: &&Pod| {
         !pod.deleting && !observed.must_keep_pod(&pod.seat) && !is_displaced(intent, observed, &pod.seat)
     };
-    let mut stuck: Vec<&Pod> = corrected.chain(repullable).filter(may_restart).collect();
+    let mut stuck: Vec<&Pod> = corrected.chain(retried).filter(may_restart).collect();
     // A quota may reject one pod, and admit another.
     stuck.sort_by_key(|pod| is_correction_rejected(intent, observed, pod));
     let mut steps = Vec::new();
@@ -242,7 +243,7 @@ fn unproven_change(intent: &Intent, observed: &ObservedCluster, stuck: &Pod) -> 
         pod.uid != stuck.uid
             && !pod.works(observed.now)
             && !pod.has_run_for(trial, observed.now)
-            && !can_retry_pull(intent, pod)
+            && !can_retry_start(intent, pod)
     })?;
     let problem = if tested.problem.is_empty() { String::new() } else { format!(" ({})", tested.problem) };
     Some(format!("{} tests the changed template before {} gets it{problem}", tested.name, stuck.name))
@@ -368,7 +369,7 @@ fn switch(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> Vec<Step> {
     let pool = intent.pool(&pod.seat.pool).filter(|pool| {
         observed.templates.get(&pool.name).is_some_and(|template| {
             template.inputs != pool.inputs
-                || template.pull != intent.pull
+                || template.start != intent.start
                 || template.restarted_at != intent.restarted_at
         })
     });

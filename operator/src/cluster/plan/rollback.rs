@@ -10,7 +10,7 @@ use crate::dataplane::NodeView;
 use super::Step;
 use super::admission::{self, is_correction_rejected};
 use super::displaced::has_moved_nodes;
-use super::due::{can_retry_pull, is_absent, outdated, updated};
+use super::due::{can_retry_start, is_absent, outdated, updated};
 
 /// While another node is down, a change with which a pod fails is rolled back after this many
 /// seconds, if the timeout is longer: the partitions may need the node. So is a change with which a pod
@@ -113,7 +113,7 @@ fn failure(
     let pod =
         changed.find(|pod| has_failed(intent, observed, pod) || prevents_repair(intent, observed, pod))?;
     let cause = if pod.lacks_image {
-        FailureCause::MissingImage { pull: pod.pull.clone() }
+        FailureCause::MissingImage { start: pod.start.clone() }
     } else if pod.is_unschedulable()
         && !observed.has_free_machine(pool)
         && !observed.has_member_data(&pod.seat)
@@ -161,8 +161,8 @@ fn has_failed(intent: &Intent, observed: &ObservedCluster, pod: &Pod) -> bool {
     if pod.deleting || pod.is_starting() || !is_evidence {
         return false;
     }
-    // A pod that is recreated with new pull settings may still be in the cache after its deletion.
-    if !intent.update.paused && can_retry_pull(intent, pod) {
+    // A pod that is recreated with new settings for its start may still be in the cache after its deletion.
+    if !intent.update.paused && can_retry_start(intent, pod) {
         return false;
     }
     if pod.is_stuck(now) {

@@ -27,7 +27,7 @@ enum Unfit<'a> {
 /// Plans the next step of each node that leaves. `is_adding` is whether further nodes are about to join.
 pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) {
     let view = roster.view;
-    let mut serving = roster.members.iter().filter(|member| member.node.alive).count();
+    let mut serving: Vec<&Member<'_>> = roster.members.iter().filter(|member| member.node.alive).collect();
     // A node that restarts or has just joined will take replicas soon.
     let awaited: Vec<&Member<'_>> = roster.staying().filter(|member| !member.node.alive).collect();
     let unfit = unfit_replacement(roster);
@@ -35,7 +35,15 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
     members.sort_by_cached_key(|member| drain_order(roster, member));
     for member in members {
         let node = member.node;
-        let others = serving - usize::from(node.alive);
+        let others = serving.len() - usize::from(node.alive);
+        let has_replacement = || {
+            // Another pool may lack nodes for as long as its zone is down.
+            let wanted = roster.intent.replicas(&member.seat.pool) as usize;
+            let in_pool = serving.iter().filter(|other| other.seat.pool == member.seat.pool);
+            let has_full_pool =
+                wanted > 0 && in_pool.filter(|other| other.node.id != node.id).count() >= wanted;
+            others >= roster.intent.nodes() as usize || (member.is_replaced() && has_full_pool)
+        };
         let drains = match member.leaves {
             // The cluster drains a failing disk by itself.
             _ if node.is_leaving() && (node.disk_failing || !node.alive) => true,
@@ -51,13 +59,13 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
             }
             Some(_) if is_adding || !awaited.is_empty() => false,
             Some(DrainReason::DiskFailing | DrainReason::NotReady | DrainReason::ClaimDeleted) => true,
-            Some(_) => unfit.is_none() && others >= roster.intent.nodes() as usize,
+            Some(_) => unfit.is_none() && has_replacement(),
         };
         if !drains || node.state != NodeState::Drained {
             changes.steps.extend(unmark_drained(roster, member));
         }
         if drains {
-            serving = others;
+            serving.retain(|other| other.node.id != node.id);
         } else if node.is_leaving() {
             changes.act(Operation::Rebalance, [Step::Undrain { node: node.id, name: node.name.clone() }]);
         }

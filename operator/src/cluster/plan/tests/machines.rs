@@ -82,6 +82,18 @@ fn another_pool_gets_a_node_while_the_zone_of_a_pool_is_lost() {
 }
 
 #[test]
+fn a_changed_spread_recreates_each_pending_pod_once() {
+    let mut world = World::on_machines(3);
+    world.pool_zones.insert("b".to_owned(), "a zone without machines".to_owned());
+    world.intent.pools.push(pool("b", 1));
+    world.run_for_an_hour();
+    "another spread".clone_into(&mut world.intent.start);
+    let steps = world.run(100);
+    let restarts: Vec<_> = steps.lines().filter(|line| line.contains("- restart")).collect();
+    assert!(matches!(restarts[..], [restart] if restart.contains("kv-b-0-0")), "{steps}");
+}
+
+#[test]
 fn a_kept_claim_does_not_block_a_repair() {
     let mut world = World::settled(4);
     world.set_machines(5);
@@ -107,6 +119,20 @@ fn the_budget_allows_no_eviction_until_the_replicas_have_left_a_cordoned_machine
     }
     assert_snapshot!(world.run(100));
     world.assert_healthy_on(&["m1", "m3", "m4"]);
+}
+
+#[test]
+fn a_pending_pod_of_another_pool_does_not_stop_the_move_off_a_cordoned_machine() {
+    let mut world = local(4);
+    world.pool_zones.insert("b".to_owned(), "a zone without machines".to_owned());
+    world.intent.pools.push(pool("b", 1));
+    world.run_for_an_hour();
+    world.drain_machine("m2");
+    for _ in 0..100 {
+        world.advance();
+        assert_eq!(world.view().under_replicated, 0, "{}", world.transcript);
+    }
+    assert!(world.view().node_named("kv-a-1-0").is_none(), "{}", world.transcript);
 }
 
 /// Otherwise the machine could never be restarted.

@@ -69,7 +69,7 @@ fn pods_waiting_for_an_image_are_recreated_when_the_pull_settings_change() {
     world.run(50);
     world.broken.clear();
     assert!(world.run(50).contains("kv-a-0-0 does not start"), "an existing pod keeps its pull settings");
-    world.intent.pull = "with a secret".to_owned();
+    world.intent.start = "with a secret".to_owned();
     world.run(80);
     assert!(world.observed.pods.iter().all(|pod| pod.ready));
 
@@ -78,12 +78,12 @@ fn pods_waiting_for_an_image_are_recreated_when_the_pull_settings_change() {
     assert!(world.observed.templates["a"].update.failure_of("two").is_some());
     world.broken.clear();
     assert!(world.plan().is_empty(), "{}", world.plan());
-    world.intent.pull = "with a secret".to_owned();
+    world.intent.start = "with a secret".to_owned();
     world.run(80);
     assert!(world.observed.pods.iter().all(|pod| pod.ready && pod.inputs == "two"));
 
     // Running pods are not restarted.
-    world.intent.pull = "with another one".to_owned();
+    world.intent.start = "with another one".to_owned();
     assert!(world.plan().is_empty(), "{}", world.plan());
 }
 
@@ -103,7 +103,7 @@ fn during_a_failing_change() -> World {
 #[test]
 fn a_pod_that_is_recreated_with_new_pull_settings_causes_no_rollback() {
     let mut world = during_a_failing_change();
-    world.intent.pull = "with a secret".to_owned();
+    world.intent.start = "with a secret".to_owned();
     let plan = world.plan().to_string();
     assert!(plan.contains("restart kv-a-1-0") && !plan.contains("roll back"), "{plan}");
     world.intent.update.paused = true;
@@ -114,7 +114,7 @@ fn a_pod_that_is_recreated_with_new_pull_settings_causes_no_rollback() {
 fn a_crashed_change_is_not_retried_with_another_pull_secret() {
     let mut world = after_a_failed_change();
     world.template_mut("a").update.failed = Some(failure_of_two());
-    world.intent.pull = "with a secret".to_owned();
+    world.intent.start = "with a secret".to_owned();
     assert!(world.plan().is_empty(), "{}", world.plan());
 }
 

@@ -40,7 +40,7 @@ pub fn intent(replicas: u32) -> Intent {
         name: "kv".to_owned(),
         uid: ClusterId(Uuid::from_u128(0xc1)),
         pools: vec![pool("a", replicas)],
-        pull: "without a secret".to_owned(),
+        start: "without a secret".to_owned(),
         paused: false,
         hibernate: false,
         update: UpdateIntent {

@@ -372,7 +372,7 @@ impl World {
         self.observed.pods.push(Pod {
             uid: format!("pod-{}", self.created),
             inputs: self.observed.inputs_at(&seat).expect("a template").clone(),
-            pull: template.pull.clone(),
+            start: template.start.clone(),
             restarts: RestartRequests {
                 cluster: template.restarted_at.clone(),
                 kubectl: set.restarted_at.clone(),

@@ -10,7 +10,7 @@ impl World {
             name: name.to_owned(),
             seat: seat.clone(),
             inputs: self.intent.pool(&seat.pool).expect("a pool").inputs.clone(),
-            pull: self.intent.pull.clone(),
+            start: self.intent.start.clone(),
             created: self.observed.now,
             never_ran: true,
             ..Pod::default()

@@ -55,11 +55,11 @@ impl World {
                 self.observed.sets.remove(seat);
             }
             Step::SwitchTemplate { pool, to } => {
-                let pull = self.intent.pull.clone();
+                let start = self.intent.start.clone();
                 let restarted_at = self.intent.restarted_at.clone();
                 let template = self.template_mut(pool);
                 template.inputs.clone_from(to);
-                template.pull = pull;
+                template.start = start;
                 template.restarted_at = restarted_at;
             }
             Step::RollBackTemplate { pool, back_to, .. } => {
@@ -133,7 +133,7 @@ impl World {
         let template = self.observed.templates.entry(pool.to_owned()).or_default();
         if template.update.failure_of(&declared.inputs).is_none() {
             template.inputs.clone_from(&declared.inputs);
-            template.pull.clone_from(&self.intent.pull);
+            template.start.clone_from(&self.intent.start);
         }
     }
 
