@@ -193,7 +193,7 @@ impl Increments {
         let cluster = self.meta.applied_state().and_then(|state| state.cluster());
         let cluster = cluster.ok_or_else(|| Problem("this node is not the metadata leader".to_owned()))?;
         let has_succeeded = std::mem::take(&mut attempts.has_succeeded);
-        mount::prepare(&self.meta, &url).await?;
+        mount::prepare(&self.meta, &self.stores, &url).await?;
         let catalog = Catalog::new(self.stores.open(&url)?, cluster);
         catalog.check_encryption().await?;
         let mut last = match self.last_in(&url).filter(|_| has_succeeded) {

@@ -53,7 +53,8 @@ impl JobDriver {
         if self.stores.url().is_none() && !has_store(state) {
             return Ok(Step::End("the setting backup_store was removed".to_owned()));
         }
-        mount::prepare(&self.meta, &job.source.clone().unwrap_or_default().store.parse()?).await?;
+        let url = job.source.clone().unwrap_or_default().store.parse()?;
+        mount::prepare(&self.meta, &self.stores, &url).await?;
         let known = self.backup.take().filter(|backup| backup.id == job.id);
         let mut backup = match known {
             Some(backup) => backup,
