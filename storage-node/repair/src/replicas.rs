@@ -93,7 +93,7 @@ struct Sources {
     /// The nodes of those that are healthy, and have applied at least as much.
     healthy: Vec<NodeId>,
     /// The nodes of those that are damaged too.
-    damaged: Vec<NodeId>,
+    damaged: HashSet<NodeId>,
     has_majority: bool,
 }
 
@@ -175,11 +175,10 @@ impl Repair {
             futures::future::join_all(leaders.map(|group| group.timers().wake())),
         )
         .await;
-        let is_suspect = |group: &Group| health_of(group) != Health::Healthy;
         let enabled = files.is_empty();
-        let excluded = self.other_damaged_nodes(&suspects).await;
+        let leaders = suspects.iter().filter(|group| group.is_leader());
         let (_, stopped) = tokio::join!(
-            groups.hand_over(is_suspect, &excluded, LEADER_TRANSFER_TIMEOUT),
+            futures::future::join_all(leaders.map(|group| self.hand_over(group))),
             self.on_files(move |files| files.set_compactions(enabled)),
         );
         stopped?;
@@ -285,27 +284,22 @@ impl Repair {
         true
     }
 
-    /// The nodes with a damaged replica of a group that this node leads. They would return its leadership.
-    async fn other_damaged_nodes(&self, suspects: &[Arc<Group>]) -> HashSet<NodeId> {
-        let leaders: Vec<_> = suspects.iter().filter(|group| group.is_leader()).cloned().collect();
-        let sources = stream::iter(leaders).map(|group| self.find_sources(group));
-        sources
-            .buffered(MAX_CONCURRENT_REQUESTS)
-            .flat_map(|found| stream::iter(found.damaged))
-            .collect()
-            .await
+    /// Transfers the leadership of a suspect replica, but not to another damaged one, which would return it.
+    async fn hand_over(&self, suspect: &Arc<Group>) {
+        let excluded = self.find_sources(Arc::clone(suspect)).await.damaged;
+        self.groups.hand_over(|group| group.group == suspect.group, &excluded, LEADER_TRANSFER_TIMEOUT).await;
     }
 
     async fn find_sources(&self, group: Arc<Group>) -> Sources {
         let applied = group.report().applied_index;
         let nodes = group.nodes();
         let mut healthy = Vec::new();
-        let mut damaged = Vec::new();
+        let mut damaged = HashSet::new();
         let mut running = 0;
         for node in nodes.iter().filter(|node| self.is_other_responsive_node(**node)) {
             let Some(report) = self.meta_client.report_of(*node, group.group).await else { continue };
             if report.is_damaged {
-                damaged.push(*node);
+                damaged.insert(*node);
                 continue;
             }
             running += 1;
