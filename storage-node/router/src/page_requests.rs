@@ -50,7 +50,7 @@ pub struct PageScope {
     pub(super) reverse: bool,
     pub(super) stale: bool,
     pub(super) count_only: bool,
-    /// Whether a filter or paths apply, whose work can be many times that of a read.
+    /// Whether a filter, paths or many ranges apply, whose work can be many times that of a read.
     pub(super) selects: bool,
     /// How often an item of the page can contain its value.
     pub(super) value_copies: usize,

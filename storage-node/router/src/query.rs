@@ -19,9 +19,12 @@ use tokio::time::Instant;
 use super::cursor::{self, CursorPosition};
 use super::local::{LocalError, pages};
 use super::operations::Router;
-use super::page_requests::PageRequest;
+use super::page_requests::{PageRequest, PageScope};
 use super::pages::{PagedRead, ValidRead};
 use super::read_snapshots;
+
+/// Each range needs a seek in each bucket. A page with more is never read on a worker thread.
+const MAX_INLINE_RANGES: usize = 8;
 
 impl PagedRead for QueryRequest {
     type Request = IndexPageRequest;
@@ -102,7 +105,8 @@ pub(super) async fn read_local(
     if group.is_leader() {
         router.update_settings(group);
     }
-    pages::read_page(router, group, permit, request.scope(), deadline, move |source| {
+    let scope = PageScope { selects: request.ranges.len() > MAX_INLINE_RANGES, ..request.scope() };
+    pages::read_page(router, group, permit, scope, deadline, move |source| {
         let settings =
             source.group.applied().settings().and_then(|settings| settings.table).unwrap_or_default();
         let index = settings.indexes.iter().find(|index| index.id == request.index);
