@@ -425,6 +425,13 @@ impl DataFolder {
         write().map_err(|source| FolderError::Io { path: path.clone(), source })
     }
 
+    /// Whether the log must exist. A node learns the map only after it has created its log, and a crash during
+    /// [`Self::retire`] leaves an identity without one.
+    pub fn must_have_log(&self, identity: &Identity) -> bool {
+        identity.map_revision > Revision(0)
+            && !self.path.join("retired").join(identity.node.to_string()).exists()
+    }
+
     /// Moves the data of a removed node to the `retired` folder. Only the last one is kept.
     pub fn retire(&self, identity: &Identity) -> Result<PathBuf, FolderError> {
         let all = self.path.join("retired");

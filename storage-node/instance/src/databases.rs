@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use control::identity::Identity;
-use placement::Revision;
-use raft::groups::mark_all_damaged;
+use raft::groups::{GroupsError, has_damaged_state, mark_all_damaged};
 use raft_log::error::LogError;
 use raft_log::{Log, LogOptions};
-use repair::quarantine::{Quarantine, move_folder};
+use repair::quarantine::{Quarantine, create_parent, move_folder};
 use runtime::config::NodeConfig;
 use runtime::config::processor_limit::usable_processors;
 use runtime::seams::threads;
@@ -36,8 +35,7 @@ impl Databases {
     /// Opens the existing databases, or creates new ones. A state that is too damaged to be opened is set
     /// aside, and all replicas wait for a copy.
     pub(super) async fn open(node: &Arc<Node>, identity: &Identity) -> Result<Self, MemberError> {
-        // A node learns the map only after it has created its log.
-        let must_exist = identity.map_revision > Revision(0);
+        let must_exist = node.folder.must_have_log(identity);
         let log = blocking(node, move |node| node.storage.open_log(node, must_exist)).await;
         let log = log.inspect_err(|error| error.record_in(&node.damage, LogDamage::AtStart))?;
         node.damage.resolve_log();
@@ -48,7 +46,11 @@ impl Databases {
         if !node.damage.is_state_unusable() {
             match open_state().await {
                 Err(error) if error.is_damage() => node.damage.record_unusable_state(&error.to_string()),
-                opened => return Ok(opened?),
+                opened => {
+                    let databases = opened?;
+                    databases.keep_damaged_state(node).await.map_err(GroupsError::from)?;
+                    return Ok(databases);
+                }
             }
         }
         mark_all_damaged(&log).await?;
@@ -59,6 +61,23 @@ impl Databases {
             .map_err(MemberError::SetAside)?;
         node.damage.resolve_state();
         Ok(open_state().await?)
+    }
+
+    /// A person may have put back a state that was set aside, and it may be the only copy. The replicas are still
+    /// marked as damaged, and are repaired from the checkpoint.
+    async fn keep_damaged_state(&self, node: &Node) -> StateResult<()> {
+        if !has_damaged_state(&self.log, &*self.state)? {
+            return Ok(());
+        }
+        let folder = Quarantine::next_state(&node.folder).path(&node.folder);
+        tracing::warn!(checkpoint = %folder.display(), "damaged replicas have a state, which is kept until they are repaired");
+        let files = Arc::clone(&self.files);
+        threads::blocking(move || {
+            // The checkpoint fails with the same error.
+            let _ = create_parent(&folder);
+            files.checkpoint(&folder)
+        })
+        .await
     }
 }
 

@@ -320,6 +320,7 @@ impl Exchange {
                 });
             }
             Some(Body::Ping(_)) => {
+                self.shared.liveness.record_ping(self.peer);
                 let cannot_reach_caller = self.shared.reachability.is_failing(self.peer);
                 let pong = self.shared.liveness.pong(self.shared.disk.level(), cannot_reach_caller);
                 self.respond(route.response(id, Body::Pong(pong)));
@@ -358,7 +359,7 @@ impl Exchange {
     }
 
     fn respond(&self, answer: Message) {
-        // This fails only if the stream has ended.
+        // If this fails, the caller sees the end of the stream, or its timeout.
         let _ = self.send_queue.push_response(answer, None);
     }
 

@@ -57,6 +57,8 @@ pub struct Liveness {
     heartbeat_delay_ms: AtomicU32,
     load: Arc<Load>,
     nodes: Mutex<BTreeMap<NodeId, NodeLiveness>>,
+    /// When each node has last pinged this one.
+    callers: Mutex<BTreeMap<NodeId, Instant>>,
     /// The number of nodes whose disk is nearly full. It is read before each write and is usually
     /// 0.
     nearly_full: AtomicUsize,
@@ -98,9 +100,20 @@ impl Liveness {
             heartbeat_delay_ms: AtomicU32::new(0),
             load,
             nodes: Mutex::default(),
+            callers: Mutex::default(),
             nearly_full: AtomicUsize::new(0),
             recoveries: watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn record_ping(&self, caller: NodeId) {
+        self.callers.lock().insert(caller, clock::now());
+    }
+
+    /// The nodes that have pinged this one within this time. Its map may be too old to have them.
+    pub fn callers(&self, within: Duration) -> Vec<NodeId> {
+        let callers = self.callers.lock();
+        callers.iter().filter(|(_, at)| at.elapsed() <= within).map(|(node, _)| *node).collect()
     }
 
     /// The response of this process to a ping.

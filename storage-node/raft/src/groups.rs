@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 pub use self::copies::{RepairError, StateCopy};
 use self::damaged::StoppedReplica;
-pub use self::damaged::{DamagedReplica, StopCause, mark_all_damaged};
+pub use self::damaged::{DamagedReplica, StopCause, has_damaged_state, mark_all_damaged};
 use self::split::InitialState;
 pub(crate) use self::split::SplitChildren;
 pub use self::split::descriptor_in;

@@ -25,6 +25,8 @@ use units::counted;
 
 /// A node that does not respond within this time counts as lost.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A node counts as running for this long after its last ping.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The nodes that respond, including this one.
 type Survivors = BTreeMap<NodeId, InventoryResponse>;
@@ -63,6 +65,9 @@ impl MetaRecovery<'_> {
         if !is_alone {
             check_majority_is_lost(&state, &own, &lost)?;
             check_survivors(&state, &own, &lost, &survivors)?;
+            if !request.drop_changed_tables {
+                self.check_unknown_nodes(&state, &lost, &survivors)?;
+            }
             dropped_tables = tables_to_drop(&state, &survivors, request.drop_changed_tables)?;
         }
         self.folder.change_identity(|identity| identity.lost_nodes.extend(&lost)).map_err(internal)?;
@@ -82,6 +87,28 @@ impl MetaRecovery<'_> {
                 "this node is not the metadata leader yet: repeat the command",
             )),
         }
+    }
+
+    /// Fails if nodes run that no survivor knows. Only their pings show them, so they cannot be asked.
+    fn check_unknown_nodes(
+        &self,
+        state: &MetaState,
+        lost: &BTreeSet<NodeId>,
+        survivors: &Survivors,
+    ) -> Result<(), Failure> {
+        let is_known =
+            |node: &NodeId| survivors.contains_key(node) || lost.contains(node) || is_removed(state, *node);
+        let callers = self.groups.peers().liveness().callers(CALLER_TIMEOUT);
+        let unknown: Vec<String> =
+            callers.iter().filter(|node| !is_known(node)).map(NodeId::to_string).collect();
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        Err(rejected(format!(
+            "the metadata of this node has missed the join of nodes that still run ({}): run the command on one of them. \
+             If none has metadata, export their tables, and then repeat the command here with --drop-changed-tables",
+            unknown.join(", ")
+        )))
     }
 
     /// Asks the nodes in `state`, and all that one of them knows: it may have missed new nodes and addresses.

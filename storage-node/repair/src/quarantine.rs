@@ -59,7 +59,7 @@ impl Quarantine {
 }
 
 /// Creates the folder that is to contain a path.
-pub(crate) fn create_parent(path: &Path) -> io::Result<()> {
+pub fn create_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)
 }
 

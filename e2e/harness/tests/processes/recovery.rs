@@ -8,7 +8,7 @@ use e2e::commands::{CommandResult, trilith};
 use e2e::until::until_every;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, replicas, reshape, until};
 use placement::{Move, PartitionId, Replica};
-use proto::v1::{CreateTableRequest, ListTablesRequest, StartMovesRequest};
+use proto::v1::{CreateTableRequest, ListTablesRequest, StartMovesRequest, StatusRequest, StatusSource};
 use serde_json::Value;
 use trilith_client::{Condition, PutOptions, Table};
 
@@ -385,6 +385,40 @@ async fn metadata_that_is_behind_destroys_no_table_without_consent() -> anyhow::
     ensure!(tables.iter().map(|table| table.name.as_str()).eq(["kept"]), "{tables:?}");
     let item = client.table("kept").with_deadline(TIMEOUT).get("k").await?;
     ensure!(item.is_some_and(|item| item.value == "kept"), "the other table has lost its item");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn a_running_node_that_no_survivor_knows_is_not_dropped_without_consent() -> anyhow::Result<()> {
+    let mut cluster = cluster_with_items(3, 1).await?;
+    await_metadata(&cluster, 2).await?;
+    cluster.kill9(2)?;
+    let newcomer = cluster.start_node(None, &[]).await?;
+    until("the node joins", async || cluster.join(newcomer, 0).await).await?;
+    let id = cluster.id_of(newcomer).await?.context("the node has no id")?.to_string();
+    let admin = cluster.client()?.admin_at(&cluster.endpoint(newcomer)?);
+    let await_contact = async |expected: bool| {
+        until("the new node knows whether it reaches node-3", async || {
+            let nodes = admin.status(StatusRequest { source: StatusSource::AskedNode.into() }).await?.nodes;
+            let node =
+                nodes.iter().find(|node| node.entry.as_ref().is_some_and(|entry| entry.name == "node-3"));
+            ensure!(node.is_some_and(|node| node.alive == expected), "{node:?}");
+            Ok(())
+        })
+        .await
+    };
+    await_contact(false).await?;
+    cluster.kill9(0)?;
+    cluster.kill9(1)?;
+    cluster.start(2).await?;
+    await_contact(true).await?;
+
+    let socket = cluster.admin_socket(2)?;
+    let command = ["cluster", "recover", "--metadata", "--lost", "node-1,node-2", "--accept-data-loss"];
+    trilith(&socket, &command).await?.failed_with(1, &id)?;
+    let command = [&command[..], &["--drop-changed-tables"]].concat();
+    until("the metadata is recovered", async || trilith(&socket, &command).await?.success()).await?;
     cluster.finish()
 }
 

@@ -19,8 +19,8 @@ use raft_log::Log;
 use raft_log::engine::{ReplicaRecord, ReplicaState};
 use raft_log::error::LogError;
 use runtime::seams::{clock, threads};
-use state_machine::engine::{Changes, StateResult};
-use state_machine::keys::{self, KeyRange};
+use state_machine::engine::{Changes, StateEngine, StateResult};
+use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::partition::{Descriptor, ItemLayout};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
@@ -70,6 +70,16 @@ pub async fn mark_all_damaged(log: &Log) -> Result<(), LogError> {
     let marked =
         alive.map(|record| log.put_replica_record(ReplicaRecord { state: ReplicaState::Damaged, ..record }));
     try_join_all(marked).await.map(drop)
+}
+
+/// Whether a replica that is marked as damaged has a state. The start of the groups deletes it.
+pub fn has_damaged_state(log: &Log, engine: &dyn StateEngine) -> StateResult<bool> {
+    for record in log.replica_records().iter().filter(|record| record.state == ReplicaState::Damaged) {
+        if engine.get(&keys::group_record(record.group, GroupRecord::Progress))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Groups {

@@ -82,6 +82,38 @@ async fn a_node_without_its_log_continues_only_with_a_new_id() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_was_set_aside_can_be_put_back() -> anyhow::Result<()> {
+    let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    for _ in 0..2 {
+        write(&cluster.client()?.table("default"), 100).await?;
+        // The second time purges the log, so that the state is the only source.
+        trilith(&cluster.endpoints(), &["node", "compact", "node-1"]).await?.success()?;
+    }
+    cluster.stop(0).await?;
+    let state = cluster.data(0)?.join("state");
+    let set_aside = cluster.data(0)?.join("damaged/state-1");
+    let file = files::with_extension(&state, "sst")?.pop().context("there is no SST file")?;
+    let content = fs::read(&file)?;
+    fs::remove_file(&file)?;
+    cluster.spawn(0, &[])?;
+    until("the node gives up", async || {
+        ensure!(cluster.log_of(0)?.contains("has no source for its repair"), "it has not decided yet");
+        Ok(())
+    })
+    .await?;
+    cluster.kill9(0)?;
+
+    fs::remove_dir_all(&state)?;
+    fs::rename(&set_aside, &state)?;
+    fs::write(&file, content)?;
+    cluster.start(0).await?;
+    cluster.await_healthy().await?;
+    let items = replicas::scan_node(&cluster, 0, "default").await?.len();
+    ensure!(items == 100, "there are {items} items");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_nothing() -> anyhow::Result<()> {
     let scenario = Scenario::start("damaged state")?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
