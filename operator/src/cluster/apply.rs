@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crds::annotations::{CLUSTER_ID, FIRST_CLAIM, NODE_ID, POOL, REMOVED_NODE};
-use crds::cluster::Retention;
 use crds::{ByteQuantity, KVCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim, Pod};
@@ -396,7 +395,7 @@ impl Executor<'_> {
     /// If the policy deletes data, the API server is asked for remaining
     /// claims, because the caches may not contain a new claim yet.
     async fn confirm_deletion(&self) -> StepResult {
-        if self.resource.spec.claim_retention.when_deleted == Retention::Delete {
+        if self.found.is_data_deleted_with(self.resource) {
             let api: Api<PersistentVolumeClaim> = self.api();
             let own = labels::query(&labels::of_cluster(&self.name()));
             let left = api.list(&ListParams::default().labels(&own)).await.map_err(api_server)?;

@@ -226,9 +226,10 @@ async fn reconcile_deletion(
     found: &ClusterState,
 ) -> kube::Result<NextReconcile> {
     // The current policy counts: if it was changed to Retain, the data is kept.
-    let delete = resource.needs_finalizer(pass);
+    let retains = !resource.needs_finalizer(pass);
+    let delete = found.is_data_deleted_with(resource);
     // The Secrets of the CAs must lose their owner before it is gone.
-    if !delete && certificates::reconcile(pass, resource, None).await.changes_owner() {
+    if retains && certificates::reconcile(pass, resource, None).await.changes_owner() {
         return Ok(NextReconcile::FAILED);
     }
     let plan = if pass.is_paused {

@@ -71,6 +71,14 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
+    /// Whether the deletion of the resource deletes its data. `--cascade=orphan` keeps everything: Kubernetes sets
+    /// its finalizer, and removes that once the `StatefulSets` have no owner.
+    pub fn is_data_deleted_with(&self, resource: &KVCluster) -> bool {
+        let is_orphaning = resource.finalizers().iter().any(|finalizer| finalizer == "orphan")
+            || self.sets.values().any(|set| set.owner_references().is_empty());
+        resource.spec.claim_retention.when_deleted == crds::cluster::Retention::Delete && !is_orphaning
+    }
+
     /// The address at which the operator connects to a pod.
     pub fn address(&self, pod: &str) -> Option<String> {
         let port = if self.uses_tls { PEER } else { GRPC };

@@ -129,7 +129,7 @@ pub async fn prune(
     found: &ClusterState,
 ) -> Result<(), kube::Error> {
     let key = NamespacedName { namespace: cluster.namespace.clone(), name: cluster.name.clone() };
-    if !disruption_budget::is_wanted(cluster) {
+    if !disruption_budget::is_wanted(cluster, &found.observed) {
         let api: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), &key.namespace);
         for budget in of_cluster(&caches.budgets, &key) {
             objects::delete(&api, &budget.name_any(), &budget.uid().unwrap_or_default(), false).await?;

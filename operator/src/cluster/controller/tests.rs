@@ -439,6 +439,28 @@ async fn a_deleted_cluster_keeps_its_finalizer_until_its_claims_are_gone() {
 }
 
 #[tokio::test]
+async fn a_deletion_that_orphans_the_objects_keeps_the_data() {
+    for has_orphaned in [false, true] {
+        let (server, _admin, pods, resource, now) = settled(2).await;
+        let mut resource = deleted(resource);
+        let mut caches = Caches { pods: store(pods), claims: store(claims(&server)), ..caches(&server) };
+        if has_orphaned {
+            let mut sets: Vec<StatefulSet> = server.of_kind("statefulsets");
+            sets.iter_mut().for_each(|set| set.metadata.owner_references = None);
+            caches.sets = store(sets);
+        } else {
+            resource.finalizers_mut().push("orphan".to_owned());
+        }
+        server.seed(PATH, &resource);
+        reconcile_at(&resource, &fixtures::context(&server, caches), now).await.unwrap();
+        let conversation = server.take_requests();
+        assert!(of_verb(&conversation, "DELETE").is_empty(), "{conversation}");
+        let finalizers = server.object(PATH).unwrap()["metadata"]["finalizers"].to_string();
+        assert!(!finalizers.contains(FINALIZER), "{finalizers}");
+    }
+}
+
+#[tokio::test]
 async fn a_paused_cluster_keeps_its_data_when_it_is_deleted() {
     let (server, _admin, pods, mut resource, now) = settled(2).await;
     resource.annotations_mut().insert(crds::annotations::PAUSED.to_owned(), "true".to_owned());

@@ -22,13 +22,15 @@ const RENEWAL_SECONDS: i64 = 35;
 const JOIN_SECONDS: i64 = 120;
 
 /// Whether a cluster has a budget. A single node could never be evicted.
-pub fn is_wanted(cluster: &ValidCluster) -> bool {
-    cluster.disruption_budget && !cluster.hibernate && cluster.nodes() > 1
+pub fn is_wanted(cluster: &ValidCluster, observed: &ObservedCluster) -> bool {
+    // A scale-down to one node may be blocked, or take long.
+    let has_several_nodes = cluster.nodes() > 1 || observed.sets.len() > 1;
+    cluster.disruption_budget && !cluster.hibernate && has_several_nodes
 }
 
 /// The budget of a cluster.
 pub fn disruption_budget(cluster: &ValidCluster, observed: &ObservedCluster) -> Option<PodDisruptionBudget> {
-    is_wanted(cluster).then(|| PodDisruptionBudget {
+    is_wanted(cluster, observed).then(|| PodDisruptionBudget {
         metadata: owned_metadata(cluster, cluster.name.clone()),
         spec: Some(PodDisruptionBudgetSpec {
             min_available: Some(IntOrString::Int(min_available(observed) as i32)),
@@ -68,11 +70,18 @@ pub fn min_available(observed: &ObservedCluster) -> usize {
     nodes.saturating_sub(1)
 }
 
-/// Whether no ready pod may be evicted: a group would lose its quorum, or the plan moves replicas first. An
-/// operator that is cut off holds nothing, like one that is down.
+/// Whether no ready pod may be evicted: a group would lose its quorum or its data, or the plan moves replicas first.
+/// An operator that is cut off holds nothing, like one that is down.
 pub fn is_held(observed: &ObservedCluster, plan: &Plan) -> bool {
     let is_fragile = observed.data.known().map_or(observed.was_created(), |view| view.not_fault_tolerant > 0);
-    (is_fragile || plan.holds_evictions) && !observed.is_operator_cut_off()
+    (is_fragile || plan.holds_evictions || risks_only_replica(observed)) && !observed.is_operator_cut_off()
+}
+
+/// Whether the only replica of a partition is on a claim that is being deleted. An eviction would destroy it.
+fn risks_only_replica(observed: &ObservedCluster) -> bool {
+    let Some(view) = observed.data.known() else { return false };
+    let mut nodes = observed.deleted_claims_in_use().filter_map(|claim| claim.node);
+    nodes.any(|node| view.voter_sets.contains(&[node].into()))
 }
 
 /// The changes of `status.disruptedPods` that take, renew or release the hold. Times are in seconds since 1970,
@@ -149,6 +158,19 @@ mod tests {
         assert_eq!(changes(&observed(0), false, &[]), "{}");
         assert_eq!(changes(&observed(1), false, &[]), r#"{"kv-a-0-0": Some(90)}"#);
         assert_eq!(changes(&observed(0), true, &[]), r#"{"kv-a-0-0": Some(90)}"#);
+    }
+
+    #[test]
+    fn evictions_are_held_while_a_deleted_claim_has_the_only_replica() {
+        let mut observed = observed(0);
+        let node = node_view(1).id;
+        let seat = observed.pods[1].seat.clone();
+        observed.pods[1].machine = Some("m2".to_owned());
+        observed.claims = vec![Claim { seat, node: Some(node), deleting: true, ..Claim::default() }];
+        assert!(!is_held(&observed, &Plan::default()));
+        let DataPlane::Known(view) = &mut observed.data else { unreachable!() };
+        view.voter_sets.insert([node].into());
+        assert!(is_held(&observed, &Plan::default()));
     }
 
     #[test]

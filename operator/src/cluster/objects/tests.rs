@@ -150,6 +150,9 @@ fn disabled_objects_are_not_built() {
     let one =
         cluster_of(json!({ "pools": [{ "name": "a", "replicas": 1 }, { "name": "b", "replicas": 0 }] }));
     assert!(disruption_budget::disruption_budget(&one, &ObservedCluster::default()).is_none());
+    let sets = Seat::of_pool("main", 3).map(|seat| (seat, Set::default())).collect();
+    let observed = ObservedCluster { sets, ..ObservedCluster::default() };
+    assert!(disruption_budget::disruption_budget(&one, &observed).is_some(), "the others have not left yet");
     let hibernated = cluster_of(json!({ "pools": [{ "name": "a" }], "hibernate": "Enabled" }));
     assert!(disruption_budget::disruption_budget(&hibernated, &ObservedCluster::default()).is_none());
 }
