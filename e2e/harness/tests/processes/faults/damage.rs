@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::commands::trilith;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, files, replicas, until};
+use futures::future::join_all;
 use trilith_client::{Interest, Keys, PutOptions, Table, WatchOptions};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,16 +84,20 @@ async fn a_node_without_its_log_continues_only_with_a_new_id() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_that_was_set_aside_can_be_put_back() -> anyhow::Result<()> {
-    let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
-    for _ in 0..2 {
-        write(&cluster.client()?.table("default"), 100).await?;
-        // The second time purges the log, so that the state is the only source.
-        trilith(&cluster.endpoints(), &["node", "compact", "node-1"]).await?.success()?;
-    }
+    let arguments = ["--raft-log-buffer-bytes", "1MiB"].map(String::from).into();
+    let mut cluster =
+        Cluster::form(ClusterOptions { nodes: 1, arguments, ..ClusterOptions::default() }).await?;
+    let table = cluster.client()?.table("default");
+    until("the log is purged, so that the state is the only source", async || {
+        write(&table, 100).await?;
+        ensure!(cluster.metric(0, "trilith_state_flush_seconds_count").await? >= 3, "too few flushes");
+        Ok(())
+    })
+    .await?;
     cluster.stop(0).await?;
     let state = cluster.data(0)?.join("state");
     let set_aside = cluster.data(0)?.join("damaged/state-1");
-    let file = files::with_extension(&state, "sst")?.pop().context("there is no SST file")?;
+    let file = files::with_extension(&state, "sst")?.into_iter().next().context("there is no SST file")?;
     let content = fs::read(&file)?;
     fs::remove_file(&file)?;
     cluster.spawn(0, &[])?;
@@ -172,7 +177,7 @@ async fn two_damaged_replicas_do_not_pass_the_leadership_back_and_forth() -> any
     const OBSERVED_TIME: Duration = Duration::from_secs(5);
 
     let scenario = Scenario::start("two damaged replicas")?;
-    let mut cluster = Cluster::form(ClusterOptions::default()).await?;
+    let mut cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
     write(&cluster.client()?.table("default"), 400).await?;
     let partition = cluster.partitions("default").await?[0];
     for name in ["node-1", "node-2"] {
@@ -186,14 +191,15 @@ async fn two_damaged_replicas_do_not_pass_the_leadership_back_and_forth() -> any
         files::flip_in_the_middle(tables.first().context("there is no SST file")?)?;
         cluster.spawn(node, &[])?;
     }
-    for node in 0..2 {
-        until("the node has found its damage", async || {
-            ensure!(replicas::scan_node(&cluster, node, "default").await.is_err(), "the scan has succeeded");
+    until("both nodes have found their damage", async || {
+        let scans = [0, 1].map(|node| replicas::scan_node(&cluster, node, "default"));
+        ensure!(join_all(scans).await.iter().all(Result::is_err), "a scan has succeeded");
+        for node in 0..2 {
             ensure!(cluster.log_of(node)?.contains("no other one can repair it"), "it has not decided yet");
-            Ok(())
-        })
-        .await?;
-    }
+        }
+        Ok(())
+    })
+    .await?;
 
     let term = async || anyhow::Ok(cluster.group_at(0, partition).await?.context("no replica")?.term);
     let before = term().await?;
