@@ -111,6 +111,8 @@ fn the_garbage_of_a_removed_replica_is_collected_once() {
     collect_down_to(&state, u64::MAX, 3_200_000);
 
     state.tune(u64::MAX).unwrap();
+    // A compaction that began before may still collect garbage.
+    state.compact();
     write(&state, 0, 100..175, 10_000);
     assert!(!is_rewritten(&state), "the garbage of later overwrites stays");
 }
