@@ -66,7 +66,7 @@ async fn lose_the_majority(stage: &mut Stage) -> anyhow::Result<()> {
     stage.await_check("the last node leaves the Service", SURVIVOR, check).await?;
     let value = stage.kubectl_trilith(&["get", "--stale", "survivor"]).await?.success()?;
     ensure!(value.trim() == "7", "the stale read returned {value:?}");
-    stage.await_condition::<KVCluster>("orders", "Available", "False").await?;
+    stage.await_condition::<KVCluster>("orders", "Available", "Unknown").await?;
     let budget = stage.api::<PodDisruptionBudget>().get("orders").await?;
     let policy = budget.spec.and_then(|spec| spec.unhealthy_pod_eviction_policy);
     ensure!(policy.as_deref() == Some("IfHealthyBudget"), "a drain can evict the last node: {policy:?}");
