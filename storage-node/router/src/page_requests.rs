@@ -8,7 +8,6 @@ use internal::{
     ForwardRequest, ForwardResponse, IndexPage, IndexPageRequest, ReadSnapshotRef, ScanPage, ScanPageRequest,
 };
 use placement::{Bucket, BucketRange, NodeId, Partition, PartitionId};
-use prost::Message as _;
 use proto::failure;
 use proto::v1::Failure;
 use raft::Group;
@@ -16,7 +15,6 @@ use runtime::admission::{Demand, Permit};
 use runtime::memory::UserId;
 use runtime::observability::metrics::{Operation, Outcome};
 use runtime::seams::{clock, random};
-use state_machine::sizes::MAX_WRITTEN_BYTES;
 use tokio::time::Instant;
 
 use super::context::Context;
@@ -254,10 +252,6 @@ impl Router {
             trace: self.parts.traces.context_to_forward(&context.trace),
             ..request.into_forward()
         };
-        // Otherwise it would be retried until its deadline.
-        if request.encoded_len() > MAX_WRITTEN_BYTES {
-            return Err(failure::invalid("the request is too large: use shorter bounds or values").into());
-        }
         self.parts.metrics.forwarded.inc();
         let Ok(response) = self.parts.peers.forward(node, request).await else {
             return Err(LocalError::NoLeader);

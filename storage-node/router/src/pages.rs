@@ -22,6 +22,7 @@ use runtime::admission::Permit;
 use runtime::memory::{PartialResults, Purpose};
 use runtime::observability::Protocol;
 use runtime::seams::random;
+use state_machine::sizes::MAX_WRITTEN_BYTES;
 
 use super::context::Context;
 use super::cursor::CursorPosition;
@@ -154,6 +155,10 @@ impl Router {
         let AdmittedRead { table, permit, .. } =
             self.admit_read(context, read.target().0, read.prefix()).await?;
         let valid = read.validate(self, &table)?;
+        // It must fit into a message to another node.
+        if valid.request.encoded_len() > MAX_WRITTEN_BYTES {
+            return Err(failure::invalid("the request is too large: use shorter bounds or values"));
+        }
         let bucket = Some(read.prefix())
             .filter(|prefix| has_tag(prefix))
             .map(|prefix| table.buckets.bucket_of_key(prefix));
