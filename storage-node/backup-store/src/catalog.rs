@@ -268,10 +268,8 @@ impl Catalog {
     }
 
     pub(crate) async fn read_all(&self, file: &BackupFile) -> Result<(), BackupError> {
-        let reader = match DataFileReader::open(&self.store, file).await {
-            Ok(reader) => reader,
-            Err(error) => return damage::record_unreadable(&self.store, &file.path, Err(error)).await,
-        };
+        let opened = DataFileReader::open_listed(&self.store, file).await;
+        let reader = damage::record_unreadable(&self.store, &file.path, opened).await?;
         for bucket in reader.buckets() {
             let mut items = reader.read(bucket, None);
             while items.next().await?.is_some() {}

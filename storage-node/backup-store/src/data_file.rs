@@ -153,7 +153,8 @@ impl DataFileReader {
         damage::record_failure(store, &file.path, Self::open_listed(store, file).await).await
     }
 
-    async fn open_listed(store: &Store, file: &BackupFile) -> Result<Self, BackupError> {
+    /// The same, but it records nothing.
+    pub(crate) async fn open_listed(store: &Store, file: &BackupFile) -> Result<Self, BackupError> {
         let opened = Self::open_path(store, &file.path).await.map_err(|error| located(error, file, None))?;
         if opened.file.bytes != file.bytes || opened.file.footer_sha256 != file.footer_sha256 {
             let why = "it is not the file that the manifest describes".to_owned();

@@ -8,7 +8,7 @@ use control::identity::Identity;
 use raft::groups::{GroupsError, has_damaged_state, mark_all_damaged};
 use raft_log::error::LogError;
 use raft_log::{Log, LogOptions};
-use repair::quarantine::{Quarantine, create_parent, move_folder};
+use repair::quarantine::{Quarantine, keep_checkpoint, move_folder};
 use runtime::config::NodeConfig;
 use runtime::config::processor_limit::usable_processors;
 use runtime::seams::threads;
@@ -65,19 +65,14 @@ impl Databases {
 
     /// A person may have put back a state that was set aside, and it may be the only copy. The replicas are still
     /// marked as damaged, and are repaired from the checkpoint.
-    async fn keep_damaged_state(&self, node: &Node) -> StateResult<()> {
+    async fn keep_damaged_state(&self, node: &Arc<Node>) -> StateResult<()> {
         if !has_damaged_state(&self.log, &*self.state)? {
             return Ok(());
         }
-        let folder = Quarantine::next_state(&node.folder).path(&node.folder);
-        tracing::warn!(checkpoint = %folder.display(), "damaged replicas have a state, which is kept until they are repaired");
         let files = Arc::clone(&self.files);
-        threads::blocking(move || {
-            // The checkpoint fails with the same error.
-            let _ = create_parent(&folder);
-            files.checkpoint(&folder)
-        })
-        .await
+        let folder = blocking(node, move |node| keep_checkpoint(&node.folder, &*files)).await?;
+        tracing::warn!(checkpoint = %folder.display(), "damaged replicas have a state, which is kept until they are repaired");
+        Ok(())
     }
 }
 

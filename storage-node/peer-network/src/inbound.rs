@@ -429,7 +429,7 @@ impl Exchange {
                 .run_until_cancelled(results.enumerate().for_each(|(sequence, result)| {
                     let answer = wire::encode_append_result(pipeline, result);
                     let answer = Body::AppendResponse(AppendResponse { lease_ms, ..answer });
-                    // This fails only if the stream has ended, which also stops this task.
+                    // This response is small, so it fails only with its stream. That also stops this task.
                     let _ = send_queue.push_response(route.response(sequence as u64, answer), None);
                     std::future::ready(())
                 }))

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use control::identity::DataFolder;
 use placement::NodeId;
+use state_machine::engine::StateResult;
+use storage::StateFiles;
 
 const FOLDER: &str = "damaged";
 
@@ -58,8 +60,17 @@ impl Quarantine {
     }
 }
 
+/// Keeps a checkpoint of the state in the quarantine. Returns its folder. This blocks the thread.
+pub fn keep_checkpoint(folder: &DataFolder, files: &dyn StateFiles) -> StateResult<PathBuf> {
+    let path = Quarantine::next_state(folder).path(folder);
+    // The checkpoint fails with the same error.
+    let _ = create_parent(&path);
+    files.checkpoint(&path)?;
+    Ok(path)
+}
+
 /// Creates the folder that is to contain a path.
-pub fn create_parent(path: &Path) -> io::Result<()> {
+fn create_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)
 }
 

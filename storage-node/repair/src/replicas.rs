@@ -39,7 +39,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::decision::{DamagedFiles, Decision, Observation, ObservedReplica, OtherReplicas, decide};
-use super::quarantine::{Quarantine, create_parent};
+use super::quarantine::keep_checkpoint;
 
 mod decision;
 mod fetch;
@@ -371,10 +371,8 @@ impl Repair {
             return Ok(());
         };
         if with_checkpoint {
-            let folder = Quarantine::next_state(&self.folder).path(&self.folder);
-            // The checkpoint fails with the same error.
-            let _ = create_parent(&folder);
-            self.on_files(move |files| files.checkpoint(&folder)).await?;
+            let folder = Arc::clone(&self.folder);
+            self.on_files(move |files| keep_checkpoint(&folder, files)).await?;
         }
         groups.erase_stopped(&files.iter().map(StateFile::all_keys).collect::<Vec<_>>()).await?;
         for file in files.iter().cloned() {

@@ -343,9 +343,7 @@ fn has_store(state: &MetaState) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use backup_store::Store;
-
-    use backup_store::StoreUrl;
+    use backup_store::{Store, StoreUrl};
     use placement::ClusterId;
 
     use super::*;

@@ -20,12 +20,12 @@ use raft_log::engine::{ReplicaRecord, ReplicaState};
 use raft_log::error::LogError;
 use runtime::seams::{clock, threads};
 use state_machine::engine::{Changes, StateEngine, StateResult};
-use state_machine::keys::{self, GroupRecord, KeyRange};
+use state_machine::keys::{self, KeyRange};
 use state_machine::partition::{Descriptor, ItemLayout};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
-use super::split::{CreationGuard, descriptor_in, erase_buckets, exclusive_ranges};
+use super::split::{CreationGuard, descriptor_in, erase_buckets, exclusive_ranges, has_state};
 use super::{Groups, GroupsError, RETRY_INTERVAL, ReplicaOrigin, first_descriptor};
 use crate::group::Group;
 use crate::group_state::{Bootstrap, ranges_of};
@@ -75,7 +75,7 @@ pub async fn mark_all_damaged(log: &Log) -> Result<(), LogError> {
 /// Whether a replica that is marked as damaged has a state. The start of the groups deletes it.
 pub fn has_damaged_state(log: &Log, engine: &dyn StateEngine) -> StateResult<bool> {
     for record in log.replica_records().iter().filter(|record| record.state == ReplicaState::Damaged) {
-        if engine.get(&keys::group_record(record.group, GroupRecord::Progress))?.is_some() {
+        if has_state(engine, record.group)? {
             return Ok(true);
         }
     }

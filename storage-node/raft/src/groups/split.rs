@@ -24,7 +24,7 @@ use placement::{BucketRange, Epoch, PartitionId, ReplicaId, Revision, convert};
 use prost::Message;
 use raft_log::engine::ReplicaRecord;
 use runtime::seams::{fatal, threads};
-use state_machine::engine::{Changes, StateError, StateResult, StateView};
+use state_machine::engine::{Changes, StateEngine, StateError, StateResult, StateView};
 use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::partition::Descriptor;
 use state_machine::partition::split::SplitChild;
@@ -138,6 +138,11 @@ pub(super) async fn run(groups: Weak<Groups>, mut to_adopt: mpsc::UnboundedRecei
     }
 }
 
+/// Whether a group has state in an engine.
+pub(super) fn has_state(engine: &dyn StateEngine, group: PartitionId) -> StateResult<bool> {
+    Ok(engine.get(&keys::group_record(group, GroupRecord::Progress))?.is_some())
+}
+
 impl Groups {
     /// Creates the replica of a partition that was split off from one of this node's partitions.
     async fn create_child(&self, child: SplitChild) -> Result<(), GroupsError> {
@@ -233,8 +238,7 @@ impl Groups {
 
     /// Whether the group has state on this node.
     pub(super) fn has_state(&self, group: PartitionId) -> StateResult<bool> {
-        let progress = keys::group_record(group, GroupRecord::Progress);
-        Ok(self.parts.engine.get(&progress)?.is_some())
+        has_state(&*self.parts.engine, group)
     }
 
     /// Whether another replica of this node owns some of the new replica's buckets.
