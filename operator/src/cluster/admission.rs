@@ -102,14 +102,17 @@ pub fn preflight_pod(
     let present = present.spec.as_ref()?;
     let claim = caches.claims.get(&ObjectRef::new(&name(names::claim)).within(&cluster.namespace));
     let machine = present.node_name.as_ref().and_then(|name| caches.machines.get(&ObjectRef::new(name)));
+    let pool = cluster.pool(&seat.pool)?;
+    let priority_class = pool.spec.pod_template.spec.priority_class_name.as_ref();
     let node = Surroundings {
         seat,
         present,
         host: machine.as_ref().and_then(|machine| machine.labels().get(HOST)).or(present.node_name.as_ref()),
         volume_affinity: claim.and_then(|claim| machines::affinity(&caches.volumes, &claim)),
+        preemptible_machines: found.observed.preemptible_machines(priority_class),
         has_zones: found.observed.has_zones(),
     };
-    Some(preflight(cluster, cluster.pool(&seat.pool)?, scope, &node))
+    Some(preflight(cluster, pool, scope, &node))
 }
 
 /// Finds out why `StatefulSets` have not created their overdue pods.

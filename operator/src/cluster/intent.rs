@@ -70,6 +70,7 @@ pub struct PoolIntent {
     pub attributes_class: Option<String>,
     /// Whether the operator spreads the pods. Otherwise, the spec has its own constraints.
     pub is_spread: bool,
+    pub priority_class: Option<String>,
 }
 
 /// How pods are restarted.
@@ -118,6 +119,7 @@ impl From<&ValidCluster> for Intent {
             storage_class: pool.spec.storage.storage_class_name.clone(),
             attributes_class: pool.spec.storage.volume_attributes_class_name.clone(),
             is_spread: pool.spec.pod_template.spec.topology_spread_constraints.is_none(),
+            priority_class: pool.spec.pod_template.spec.priority_class_name.clone(),
         });
         let repair = cluster.repair_after;
         Self {

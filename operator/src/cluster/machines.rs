@@ -28,6 +28,18 @@ const NOT_READY_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kuber
 /// The taints that Karpenter, the Cluster Autoscaler and administrators set before they remove a machine.
 const LEAVING_TAINTS: [&str; 3] =
     ["karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler", "node.kubernetes.io/out-of-service"];
+/// The taint of a machine with a cordon.
+const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
+
+/// A taint that keeps new pods off a machine that is not ready or is drained, if a toleration overrides it. The
+/// scheduler would then put a replacement where it cannot stay.
+pub fn overridden_taint(toleration: &Toleration) -> Option<&'static str> {
+    let mut keys = [CORDON_TAINT].into_iter().chain(NOT_READY_TAINTS).chain(LEAVING_TAINTS);
+    keys.find(|key| {
+        let taint = Taint { key: (*key).to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() };
+        tolerates(toleration, &taint)
+    })
+}
 
 /// Reads a machine, and which of these pools it can run. The pods are those of the cluster.
 pub fn observe(machine: &Node, pools: &[Pool], pods: &[Arc<Pod>]) -> Machine {

@@ -435,6 +435,7 @@ fn pod_at(seat: Seat, pod: &core::Pod) -> Pod {
         seat,
         uid: pod.uid().unwrap_or_default(),
         machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+        priority_class: pod.spec.as_ref().and_then(|spec| spec.priority_class_name.clone()),
         inputs: pod.annotations().get(INPUTS_HASH).cloned().unwrap_or_default(),
         start: pod.annotations().get(START_HASH).cloned().unwrap_or_default(),
         restarts: restart_requests(Some(pod.annotations())),

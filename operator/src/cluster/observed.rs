@@ -162,6 +162,7 @@ pub struct Pod {
     pub seat: Seat,
     /// The machine that the pod runs on.
     pub machine: Option<String>,
+    pub priority_class: Option<String>,
     /// The hash of the declared inputs in its template.
     pub inputs: String,
     /// The hash of the settings for the start of a pod.
@@ -332,6 +333,8 @@ pub struct Placement {
     pub max_per_machine: Option<usize>,
     /// The same for its zone.
     pub max_per_zone: Option<usize>,
+    /// The machines on which it could preempt a node.
+    pub excluded_machines: BTreeSet<String>,
 }
 
 /// The pod template that all `StatefulSets` of a pool share, and what the operator has recorded about it.

@@ -21,6 +21,7 @@ use placement::ClusterId;
 use units::ByteSize;
 
 use super::certificates::Purpose;
+use super::machines;
 use super::objects::names;
 use super::windows::{Window, Windows};
 use crate::reconciler::is_paused;
@@ -284,6 +285,14 @@ impl Problems {
                     );
                     self.add(field("env"), message);
                 }
+            }
+            let tolerations = pool.pod_template.spec.tolerations.iter().flatten();
+            for taint in tolerations.filter_map(machines::overridden_taint) {
+                let message = format!(
+                    "a toleration of {taint}:NoSchedule puts new nodes on machines that are drained or not ready: \
+                     name the key of each other taint, or tolerate only the effect NoExecute"
+                );
+                self.add(field("podTemplate.spec.tolerations"), message);
             }
             self.volume_mounts(&field("volumeMounts"), &pool.volume_mounts);
             let storage_bytes = storage_bytes.unwrap_or_default();

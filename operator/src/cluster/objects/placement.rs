@@ -9,7 +9,10 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec, PodTemplateSpec, TopologySpreadConstraint};
+use k8s_openapi::api::core::v1::{
+    NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm, PodSpec, PodTemplateSpec,
+    TopologySpreadConstraint,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 use super::labels;
@@ -42,6 +45,20 @@ pub fn restrict(template: &mut PodTemplateSpec, cluster: &str, placement: &Place
     }
     restrict_spread(spec.topology_spread_constraints.get_or_insert_default(), cluster, placement);
     spec.topology_spread_constraints.take_if(|constraints| constraints.is_empty());
+    if !placement.excluded_machines.is_empty() {
+        narrow_machines(spec, &all_machines_except(&placement.excluded_machines));
+    }
+}
+
+fn all_machines_except(names: &BTreeSet<String>) -> NodeSelector {
+    // A requirement on a field has only one value.
+    let requirements = names.iter().map(|name| NodeSelectorRequirement {
+        key: "metadata.name".to_owned(),
+        operator: "NotIn".to_owned(),
+        values: Some(vec![name.clone()]),
+    });
+    let term = NodeSelectorTerm { match_fields: Some(requirements.collect()), match_expressions: None };
+    NodeSelector { node_selector_terms: vec![term] }
 }
 
 /// The terms of the pod affinity, and those of the anti-affinity.
@@ -105,6 +122,36 @@ fn restrict_spread(constraints: &mut Vec<TopologySpreadConstraint>, cluster: &st
             _ => placement.replaces.union(&placement.avoids).cloned().collect(),
         };
         ignore(constraint.label_selector.as_mut(), ignored);
+    }
+}
+
+/// Allows only the machines that a further selector selects too.
+pub fn narrow_machines(spec: &mut PodSpec, further: &NodeSelector) {
+    keep_spread_domains(spec);
+    let rule = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+    let required = &mut rule.required_during_scheduling_ignored_during_execution;
+    let own =
+        required.take().map_or_else(|| vec![NodeSelectorTerm::default()], |own| own.node_selector_terms);
+    let both = |one: &NodeSelectorTerm, other: &NodeSelectorTerm| {
+        let by_label = one.match_expressions.iter().chain(&other.match_expressions).flatten();
+        let by_name = one.match_fields.iter().chain(&other.match_fields).flatten();
+        NodeSelectorTerm {
+            match_expressions: Some(by_label.cloned().collect()),
+            match_fields: Some(by_name.cloned().collect()),
+        }
+    };
+    let terms = own.iter().flat_map(|one| further.node_selector_terms.iter().map(|other| both(one, other)));
+    *required = Some(NodeSelector { node_selector_terms: terms.collect() });
+}
+
+/// Keeps a restriction that only one pod has from hiding zones and machines from the spread constraints.
+/// That is impossible if the pool restricts them too.
+pub fn keep_spread_domains(spec: &mut PodSpec) {
+    let rule = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let is_restricted = spec.node_selector.is_some()
+        || rule.is_some_and(|rule| rule.required_during_scheduling_ignored_during_execution.is_some());
+    for constraint in spec.topology_spread_constraints.iter_mut().flatten().filter(|_| !is_restricted) {
+        constraint.node_affinity_policy = Some("Ignore".to_owned());
     }
 }
 

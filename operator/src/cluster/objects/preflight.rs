@@ -7,14 +7,15 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{
-    Container, NodeSelector, NodeSelectorTerm, Pod, PodAffinityTerm, PodReadinessGate, PodSpec,
-    ResourceRequirements,
+    Container, NodeSelector, Pod, PodAffinityTerm, PodReadinessGate, PodSpec, ResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use super::labels::{self, COMPONENT, PREFLIGHT, STORAGE};
-use super::placement::{POD_NAME, admit_replacements, affinity_terms, require, restrict};
+use super::placement::{
+    POD_NAME, admit_replacements, affinity_terms, keep_spread_domains, narrow_machines, require, restrict,
+};
 use super::pod::{self, HOST};
 use super::{names, owned_metadata};
 use crate::cluster::observed::{Placement, PreflightScope, Seat};
@@ -37,6 +38,8 @@ pub struct Surroundings<'a> {
     pub host: Option<&'a String>,
     /// The machines that can mount its volume. None: all.
     pub volume_affinity: Option<NodeSelector>,
+    /// The machines on which a pod of its pool could preempt a node.
+    pub preemptible_machines: BTreeSet<String>,
     /// False if no machine has a zone.
     pub has_zones: bool,
 }
@@ -49,7 +52,13 @@ pub fn preflight(
 ) -> Pod {
     let present = names::pod(&cluster.name, &node.seat.pool, node.seat.ordinal);
     let mut template = pod::template(cluster, pool, node.has_zones);
-    let placement = Placement { replaces: [present.clone()].into(), ..Placement::default() };
+    let excluded_machines = match scope {
+        // The scheduler preempts no pod for which the new one has an affinity.
+        PreflightScope::SameMachine => BTreeSet::new(),
+        PreflightScope::AnyMachine => node.preemptible_machines.clone(),
+    };
+    let placement =
+        Placement { replaces: [present.clone()].into(), excluded_machines, ..Placement::default() };
     restrict(&mut template, &cluster.name, &placement);
     admit_replacements(&mut template, &present);
     let mut metadata = template.metadata.unwrap_or_default();
@@ -150,36 +159,6 @@ fn pin(spec: &mut PodSpec, beside: &str, host: Option<&String>) {
     }
 }
 
-/// Allows only the machines that a further selector selects too.
-fn narrow_machines(spec: &mut PodSpec, further: &NodeSelector) {
-    keep_spread_domains(spec);
-    let rule = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
-    let required = &mut rule.required_during_scheduling_ignored_during_execution;
-    let own =
-        required.take().map_or_else(|| vec![NodeSelectorTerm::default()], |own| own.node_selector_terms);
-    let both = |one: &NodeSelectorTerm, other: &NodeSelectorTerm| {
-        let by_label = one.match_expressions.iter().chain(&other.match_expressions).flatten();
-        let by_name = one.match_fields.iter().chain(&other.match_fields).flatten();
-        NodeSelectorTerm {
-            match_expressions: Some(by_label.cloned().collect()),
-            match_fields: Some(by_name.cloned().collect()),
-        }
-    };
-    let terms = own.iter().flat_map(|one| further.node_selector_terms.iter().map(|other| both(one, other)));
-    *required = Some(NodeSelector { node_selector_terms: terms.collect() });
-}
-
-/// Keeps a restriction that only the preflight pod has from hiding zones and machines from the spread constraints.
-/// That is impossible if the pool restricts them too.
-fn keep_spread_domains(spec: &mut PodSpec) {
-    let rule = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
-    let is_restricted = spec.node_selector.is_some()
-        || rule.is_some_and(|rule| rule.required_during_scheduling_ignored_during_execution.is_some());
-    for constraint in spec.topology_spread_constraints.iter_mut().flatten().filter(|_| !is_restricted) {
-        constraint.node_affinity_policy = Some("Ignore".to_owned());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use crds::cluster::Pool;
@@ -206,6 +185,7 @@ mod tests {
             present: &pod::template(&old, &old.pools[0], true).spec.unwrap(),
             host: None,
             volume_affinity: serde_json::from_value(json!({ "nodeSelectorTerms": [zone] })).unwrap(),
+            preemptible_machines: ["m1".to_owned()].into(),
             has_zones: true,
         };
         json!(preflight(&new, &new.pools[0], scope, &node))
@@ -225,7 +205,13 @@ mod tests {
     fn elsewhere_it_requests_everything_where_the_volume_can_follow() {
         let pod = preflight_at(PreflightScope::AnyMachine);
         assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["cpu"], "1000m");
-        assert!(pod["spec"]["affinity"]["nodeAffinity"].to_string().contains("z1"), "{pod}");
+        let required =
+            &pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+        let term = json!({
+            "matchExpressions": [{ "key": "zone", "operator": "In", "values": ["z1"] }],
+            "matchFields": [{ "key": "metadata.name", "operator": "NotIn", "values": ["m1"] }],
+        });
+        assert_eq!(required["nodeSelectorTerms"], json!([term]));
         assert_eq!(pod["spec"]["topologySpreadConstraints"][0]["nodeAffinityPolicy"], "Ignore");
     }
 }

@@ -178,6 +178,7 @@ fn constraints_of_replacement(cluster: &ValidCluster) -> Vec<TopologySpreadConst
         avoids: ["orders-main-0-0".to_owned()].into(),
         max_per_machine: Some(1),
         max_per_zone: Some(2),
+        ..Placement::default()
     };
     let mut template = pod::template(cluster, pool(cluster), true);
     super::placement::restrict(&mut template, &cluster.name, &placement);

@@ -1,5 +1,7 @@
 //! The questions about an observed cluster that span several of its objects.
 
+use std::collections::BTreeSet;
+
 use placement::NodeId;
 
 use super::{
@@ -72,6 +74,14 @@ impl ObservedCluster {
     /// Where the pod of a seat may run, in addition to the rules of its pool.
     pub fn placement(&self, seat: &Seat) -> Option<&Placement> {
         self.sets.get(seat)?.own.placement.as_ref()
+    }
+
+    /// The machines on which a new pod with this priority class could preempt a node. The scheduler violates the
+    /// disruption budget if it finds no other room.
+    pub fn preemptible_machines(&self, class: Option<&String>) -> BTreeSet<String> {
+        let has_other_class = |pod: &&Pod| class.is_some() && pod.priority_class.as_ref() != class;
+        let nodes = self.pods.iter().filter(has_other_class).filter(|pod| self.has_member_data(&pod.seat));
+        nodes.filter_map(|pod| pod.machine.clone()).collect()
     }
 
     /// Whether a pod cannot be scheduled whatever its template is: no machine in service can mount its volume.

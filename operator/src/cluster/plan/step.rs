@@ -436,6 +436,7 @@ impl fmt::Display for Step {
                 let Some(placement) = &own.placement else { return write!(f, "create StatefulSet {name}") };
                 let replaced: Vec<&str> = placement.replaces.iter().map(String::as_str).collect();
                 match replaced.is_empty() {
+                    true if placement.max_per_machine.is_none() => write!(f, "create StatefulSet {name}"),
                     true => write!(f, "create StatefulSet {name} for a better spread"),
                     false => write!(f, "create StatefulSet {name} to replace {}", replaced.join(" or ")),
                 }

@@ -32,7 +32,7 @@ pub fn fault_tolerant(facts: Facts<'_>) -> Finding {
         |status, reason, message| Finding { type_: ConditionType::FaultTolerant, status, reason, message };
     let observed = &facts.found.observed;
     let Some(view) = observed.data.known() else {
-        return say(ConditionStatus::Unknown, Reason::Unknown, "no node of the cluster responds".to_owned());
+        return say(ConditionStatus::Unknown, Reason::Unknown, "the cluster does not respond".to_owned());
     };
     let Some(machine) = critical_machine(observed, view) else {
         let survived = match critical_zone(observed, view) {

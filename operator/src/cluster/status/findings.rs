@@ -118,7 +118,7 @@ fn available(facts: Facts<'_>) -> Finding {
                 say(
                     ConditionStatus::Unknown,
                     Reason::Unreachable,
-                    format!("no node of the cluster responds: {silence}"),
+                    format!("the cluster does not respond: {silence}"),
                 )
             }
         };
@@ -305,7 +305,7 @@ pub(super) fn failing(facts: Facts<'_>) -> Option<&Pod> {
 fn balanced(facts: Facts<'_>) -> Finding {
     let say = |holds, reason, message: String| finding(ConditionType::Balanced, holds, reason, message);
     let Some(view) = view(&facts) else {
-        return say(ConditionStatus::Unknown, Reason::Unknown, "no node of the cluster responds".to_owned());
+        return say(ConditionStatus::Unknown, Reason::Unknown, "the cluster does not respond".to_owned());
     };
     if !view.moves.is_empty() {
         let message = format!("waiting for {}", units::counted(view.moves.len(), "move"));

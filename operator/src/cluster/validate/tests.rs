@@ -55,6 +55,18 @@ fn resources_without_memory_keep_the_default_memory() {
 }
 
 #[test]
+fn a_toleration_must_not_override_a_cordon() {
+    let with = |toleration: serde_json::Value| {
+        let template = json!({ "spec": { "tolerations": [toleration] } });
+        problems(&cluster(json!({ "pools": [{ "name": "a", "podTemplate": template }] }))).concat()
+    };
+    assert!(with(json!({ "operator": "Exists" })).contains("node.kubernetes.io/unschedulable:NoSchedule"));
+    assert!(with(json!({ "key": "karpenter.sh/disrupted", "operator": "Exists" })).contains("karpenter"));
+    assert_eq!(with(json!({ "key": "database", "operator": "Exists" })), "");
+    assert_eq!(with(json!({ "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30 })), "");
+}
+
+#[test]
 fn alternative_names_are_allowed_hosts() {
     let named = |names: &[&str]| {
         let listeners = json!({ "alternativeNames": names });

@@ -25,6 +25,17 @@ struct Request<'a> {
     operation: Operation,
 }
 
+impl Request<'_> {
+    /// Keeps the new nodes off the machines on which they could preempt a node.
+    fn without_preemption(mut self, roster: &Roster<'_>) -> Self {
+        let machines = roster.observed.preemptible_machines(self.pool.priority_class.as_ref());
+        if !machines.is_empty() {
+            self.placement.get_or_insert_default().excluded_machines = machines;
+        }
+        self
+    }
+}
+
 /// What has become of a request.
 #[derive(Default)]
 struct Response {
@@ -121,6 +132,7 @@ fn fulfil(
     unused: &mut Vec<&Seat>,
     changes: &mut Changes,
 ) -> Response {
+    let request = request.without_preemption(roster);
     let has_failed = |seat: &mut &Seat| {
         seat.pool == request.pool.name
             && request.nodes > 0

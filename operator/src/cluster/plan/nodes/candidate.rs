@@ -26,7 +26,11 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
     // A claim that waits for its volume keeps the pod on one machine, so a further machine would not help.
     let needs_machine = pod.is_unschedulable() && failed_machine(roster, seat).is_none();
     if needs_machine && observed.now - pod.created >= SCHEDULING_SECONDS {
-        let message = format!("{name} is pending, because {}", pod.problem);
+        let mut message = format!("{name} is pending, because {}", pod.problem);
+        if observed.placement(seat).is_some_and(|placement| !placement.excluded_machines.is_empty()) {
+            message += "; it avoids machines whose nodes have another priorityClassName, so that it preempts none: \
+                        add a machine, or change only that class first";
+        }
         return Progress::Stuck(Problem::pending(intent, observed, pod, message));
     }
     if pod.machine.is_none() && observed.now - pod.created >= PROVISIONING_SECONDS {

@@ -5,6 +5,7 @@ use crds::cluster::Retention;
 use insta::assert_snapshot;
 
 use super::world::{BrokenDisk, GIB, World, id, intent, pool};
+use crate::cluster::intent::PoolIntent;
 use crate::cluster::plan::{Operation, Step};
 
 /// Three nodes with local volumes.
@@ -91,6 +92,20 @@ fn a_changed_spread_recreates_each_pending_pod_once() {
     let steps = world.run(100);
     let restarts: Vec<_> = steps.lines().filter(|line| line.contains("- restart")).collect();
     assert!(matches!(restarts[..], [restart] if restart.contains("kv-b-0-0")), "{steps}");
+}
+
+#[test]
+fn a_new_node_with_another_priority_class_avoids_the_machines_of_the_others() {
+    let mut world = World::on_machines(3);
+    world.intent.pools.push(PoolIntent { priority_class: Some("database".to_owned()), ..pool("b", 1) });
+    let steps = world.run_for_an_hour();
+    assert!(world.pod_mut("kv-b-0-0").is_unschedulable(), "{steps}");
+    assert!(steps.contains("change only that class first"), "{steps}");
+
+    world.intent.pools[0].priority_class = Some("database".to_owned());
+    "two".clone_into(&mut world.intent.pools[0].inputs);
+    let steps = world.run_for_an_hour();
+    assert_eq!(world.view().nodes.len(), 4, "{steps}");
 }
 
 #[test]

@@ -73,6 +73,7 @@ pub fn pool(name: &str, replicas: u32) -> PoolIntent {
         storage_class: None,
         attributes_class: None,
         is_spread: true,
+        priority_class: None,
     }
 }
 

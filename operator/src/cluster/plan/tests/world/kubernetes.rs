@@ -369,9 +369,12 @@ impl World {
         let set = &self.observed.sets[&seat];
         let template = &self.observed.templates[&seat.pool];
         self.placements.insert(seat.clone(), set.own.placement.clone().unwrap_or_default());
+        let inputs = self.observed.inputs_at(&seat).expect("a template").clone();
+        let declared = self.intent.pool(&seat.pool).filter(|pool| pool.inputs == inputs);
         self.observed.pods.push(Pod {
             uid: format!("pod-{}", self.created),
-            inputs: self.observed.inputs_at(&seat).expect("a template").clone(),
+            priority_class: declared.and_then(|pool| pool.priority_class.clone()),
+            inputs,
             start: template.start.clone(),
             restarts: RestartRequests {
                 cluster: template.restarted_at.clone(),
@@ -454,6 +457,7 @@ impl World {
             self.observed.zone(pod) == machine.zone && stays(&pod) && !is_avoided(pod) && !admits
         };
         let fits = !(self.one_per_zone && self.observed.pods.iter().any(repels))
+            && !placement.excluded_machines.contains(name)
             && placement.max_per_zone.is_none_or(|max| in_zone < max)
             && placement.max_per_machine.is_none_or(|max| on_machine < max);
         fits.then_some((in_zone, on_machine))
