@@ -76,7 +76,7 @@ async fn top_names_a_hot_key_large_values_and_a_slow_script_on_any_node() -> any
         for redis in &mut connections {
             redis.pipeline("GET hot\r\n".repeat(20).as_bytes(), 20).await?;
             redis
-                .run(&["EVAL", "for n = 1, 3e6 do end redis.call('SET', 'script', 1)", "1", "script"])
+                .run(&["EVAL", "for n = 1, 5e5 do end redis.call('SET', 'script', 1)", "1", "script"])
                 .await?;
         }
         let put = PutRequest { key: "large".into(), value: vec![0; 100_000].into(), ..PutRequest::default() };

@@ -96,7 +96,7 @@ async fn use_terminal(endpoints: &str) -> anyhow::Result<()> {
     terminal.types("help put\r").await?;
     terminal.awaits("--if-absent").await?;
     terminal.types("get missing\r").await?;
-    terminal.awaits("status 3").await?;
+    terminal.awaits("ms, status 3)").await?;
     // Ctrl-C discards a line, but does not stop the shell.
     terminal.awaits("orders> ").await?;
     terminal.types("nonsense\u{3}get note\r").await?;
