@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use control::identity;
+use control::identity::{self, DataFolder};
 use control::node_settings::StartupSettings;
 use instance::{Environment, Node};
 use proto::v1::Addresses;
@@ -32,6 +32,8 @@ mod console;
 
 /// The operator sets this variable to the names of the nodes that must not use their data.
 const FENCED_VARIABLE: &str = "TRILITH_FENCED";
+/// The operator sets this variable to the namespace of the pod.
+const NAMESPACE_VARIABLE: &str = "TRILITH_NAMESPACE";
 /// A worker can hold the largest value twice before it knows its size, and no pool counts that.
 const MEMORY_BYTES_PER_WORKER: usize = 64 << 20;
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -65,6 +67,9 @@ fn start() -> anyhow::Result<()> {
     let LoadedConfig { config, node_settings, cached, cluster_settings_error, create } = configured;
     if create {
         identity::check_before_creation(&config.data)?;
+    }
+    if let Ok(namespace) = std::env::var(NAMESPACE_VARIABLE) {
+        DataFolder::open(&config.data)?.bind_to_pod(&format!("{namespace}/{}", config.name))?;
     }
     allocator::adapt_to_limit(config.memory);
     let limit = config.memory;

@@ -64,6 +64,9 @@ async fn repair_state(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::R
 async fn repair_log(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
     let old = id_of(checker, OTHER_POD).await?;
     let volume = stage.volume_of(OTHER_POD).await?;
+    // This record keeps a copy of the volume from starting in another namespace.
+    let recorded = std::fs::read_to_string(volume.join("pod"))?;
+    ensure!(recorded == format!("{}/{OTHER_POD}", stage.namespace), "the volume belongs to {recorded}");
     fence(stage, &json!(OTHER_POD)).await?;
     let is_fenced = |pod: &Pod| pod.annotations().get(FENCED).map(drop).context("it is the old pod");
     stage.await_check("the node is stopped", OTHER_POD, is_fenced).await?;

@@ -265,6 +265,8 @@ fn environment(cluster: &ValidCluster, pool: &ValidPool) -> Vec<EnvVar> {
     let mut variables = vec![
         field("POD_NAME", "metadata.name"),
         text("TRILITH_NAME", "$(POD_NAME)".to_owned()),
+        // It is right also in a copy of the pod, which a backup tool has restored into another namespace.
+        field("TRILITH_NAMESPACE", "metadata.namespace"),
         text("TRILITH_DATA", DATA_FOLDER.to_owned()),
         text("TRILITH_CONFIG", format!("{}/{}", config_map::FOLDER, config_map::FILE)),
         field("TRILITH_HOST", "spec.nodeName"),
