@@ -191,9 +191,8 @@ pub struct KVClusterSpec {
     pub config: BTreeMap<String, SettingValue>,
 
     /// Enabled creates a PodDisruptionBudget that lets Kubernetes evict at most one node at a time,
-    /// and none while a partition would lose its quorum. A cluster with one node never has one,
-    /// because its node could not be evicted at all. With local volumes, an eviction needs a cordon, and
-    /// waits until the replicas have moved.
+    /// and none while a partition would lose its quorum. With local volumes, an eviction needs a
+    /// cordon, and waits until the replicas have moved. A single node with a network volume has no budget.
     #[serde(default = "Switch::on")]
     pub pod_disruption_budget: Switch,
     /// How nodes are restarted for updates.

@@ -481,7 +481,7 @@ spec:
                 type: object
               podDisruptionBudget:
                 default: Enabled
-                description: Enabled creates a PodDisruptionBudget that lets Kubernetes evict at most one node at a time, and none while a partition would lose its quorum. A cluster with one node never has one, because its node could not be evicted at all. With local volumes, an eviction needs a cordon, and waits until the replicas have moved.
+                description: Enabled creates a PodDisruptionBudget that lets Kubernetes evict at most one node at a time, and none while a partition would lose its quorum. With local volumes, an eviction needs a cordon, and waits until the replicas have moved. A single node with a network volume has no budget.
                 enum:
                 - Enabled
                 - Disabled

@@ -21,11 +21,12 @@ const RENEWAL_SECONDS: i64 = 35;
 /// A pod that has not joined after this many seconds is no longer expected to, and blocks no eviction.
 const JOIN_SECONDS: i64 = 120;
 
-/// Whether a cluster has a budget. A single node could never be evicted.
+/// Whether a cluster has a budget. A single node needs one only to wait until it has left its local volume.
 pub fn is_wanted(cluster: &ValidCluster, observed: &ObservedCluster) -> bool {
     // A scale-down to one node may be blocked, or take long.
     let has_several_nodes = cluster.nodes() > 1 || observed.sets.len() > 1;
-    cluster.disruption_budget && !cluster.hibernate && has_several_nodes
+    let has_local_volume = observed.claims.iter().any(|claim| claim.is_local);
+    cluster.disruption_budget && !cluster.hibernate && (has_several_nodes || has_local_volume)
 }
 
 /// The budget of a cluster.

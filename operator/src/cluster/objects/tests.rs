@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use serde_json::{Value, json};
 
-use super::super::observed::{DeclaredVolume, ObservedCluster, Placement, Seat, Set};
+use super::super::observed::{Claim, DeclaredVolume, ObservedCluster, Placement, Seat, Set};
 use super::super::validate::{ValidCluster, ValidPool, validate};
 use super::stateful_set::{StatefulSetParams, stateful_set};
 use super::*;
@@ -153,6 +153,9 @@ fn disabled_objects_are_not_built() {
     let sets = Seat::of_pool("main", 3).map(|seat| (seat, Set::default())).collect();
     let observed = ObservedCluster { sets, ..ObservedCluster::default() };
     assert!(disruption_budget::disruption_budget(&one, &observed).is_some(), "the others have not left yet");
+    let claims = vec![Claim { is_local: true, ..Claim::default() }];
+    let observed = ObservedCluster { claims, ..ObservedCluster::default() };
+    assert!(disruption_budget::disruption_budget(&one, &observed).is_some(), "its volume cannot follow it");
     let hibernated = cluster_of(json!({ "pools": [{ "name": "a" }], "hibernate": "Enabled" }));
     assert!(disruption_budget::disruption_budget(&hibernated, &ObservedCluster::default()).is_none());
 }

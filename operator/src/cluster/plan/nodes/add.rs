@@ -102,7 +102,9 @@ fn add_missing_nodes(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &mut
 
 /// The number of nodes that full replication lacks, because nodes are lost or a recovery has removed them.
 fn shortfall(roster: &Roster<'_>) -> usize {
-    let lost = roster.members.iter().filter(|member| !member.stays() && !member.node.alive).count();
+    // With too few declared nodes, no pool lacks the replacement of a node that still runs.
+    let is_lost = |member: &Member<'_>| !member.node.alive || roster.is_declared_too_small();
+    let lost = roster.members.iter().filter(|member| !member.stays() && is_lost(member)).count();
     let lacking = roster.needed_nodes().saturating_sub(roster.members.len() - lost);
     let lacks_replicas = roster.view.under_replicated > 0 && !roster.is_declared_too_small();
     if lacks_replicas { lacking } else { lacking.min(lost) }

@@ -27,7 +27,7 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
     let needs_machine = pod.is_unschedulable() && failed_machine(roster, seat).is_none();
     if needs_machine && observed.now - pod.created >= SCHEDULING_SECONDS {
         let mut message = format!("{name} is pending, because {}", pod.problem);
-        if observed.placement(seat).is_some_and(|placement| !placement.excluded_machines.is_empty()) {
+        if excludes_machines(observed.placement(seat)) {
             message += "; it avoids machines whose nodes have another priorityClassName, so that it preempts none: \
                         add a machine, or change only that class first";
         }
@@ -107,9 +107,18 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
     if missing.is_some_and(|missing| observed.rejection(&missing.seat, &missing.inputs).is_some()) {
         return true;
     }
+    let has_needless_exclusions =
+        excludes_machines(set.own.placement.as_ref()) && !excludes_machines(placement);
+    if has_needless_exclusions && pod.is_some_and(Pod::is_unschedulable) {
+        return true;
+    }
     // Until the timeout, an autoscaler may still provide the machine that the pod asks for.
     let is_bound = claim.is_some_and(|claim| claim.volume == Volume::Bound && claim.machines.is_some());
     (is_bound || set.own.placement.as_ref() != placement)
         && overdue.is_some_and(Pod::is_unschedulable)
         && failed_machine(roster, seat).is_none()
+}
+
+fn excludes_machines(placement: Option<&Placement>) -> bool {
+    placement.is_some_and(|placement| !placement.excluded_machines.is_empty())
 }

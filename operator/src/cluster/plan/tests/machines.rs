@@ -109,6 +109,16 @@ fn a_new_node_with_another_priority_class_avoids_the_machines_of_the_others() {
 }
 
 #[test]
+fn a_node_leaves_a_cordoned_machine_while_a_scale_down_is_blocked() {
+    let mut world = local(4);
+    world.intent.pools[0].replicas = 2;
+    world.cordon("m2");
+    let steps = world.run(100);
+    assert!(world.view().node_named("kv-a-1-0").is_none(), "{steps}");
+    assert_eq!((world.view().nodes.len(), world.view().under_replicated), (3, 0), "{steps}");
+}
+
+#[test]
 fn a_kept_claim_does_not_block_a_repair() {
     let mut world = World::settled(4);
     world.set_machines(5);
