@@ -290,7 +290,7 @@ impl Problems {
             for taint in tolerations.filter_map(machines::overridden_taint) {
                 let message = format!(
                     "a toleration of {taint}:NoSchedule puts new nodes on machines that are drained or not ready: \
-                     name the key of each other taint, or tolerate only the effect NoExecute"
+                     tolerate other taints by their keys"
                 );
                 self.add(field("podTemplate.spec.tolerations"), message);
             }

@@ -53,7 +53,9 @@ fn unhealthy_pod_eviction_policy(observed: &ObservedCluster) -> &'static str {
     };
     // A pending pod can be evicted with either policy.
     let has_broken_pod = observed.pods.iter().any(|pod| !pod.ready && !pod.never_ran);
-    if has_broken_pod && !has_survivors { "AlwaysAllow" } else { "IfHealthyBudget" }
+    // With the other policy, Kubernetes would never evict a single node that is not ready.
+    let is_single = min_available(observed) == 0;
+    if is_single || (has_broken_pod && !has_survivors) { "AlwaysAllow" } else { "IfHealthyBudget" }
 }
 
 /// How many pods must stay ready: all but one.
@@ -213,6 +215,14 @@ mod tests {
         let mut healthy = self::observed(0);
         healthy.pods[3].ready = true;
         assert_eq!(unhealthy_pod_eviction_policy(&healthy), "IfHealthyBudget");
+    }
+
+    #[test]
+    fn a_single_node_that_is_not_ready_can_be_evicted_without_the_operator() {
+        let mut observed = ObservedCluster { data: DataPlane::Unknown, ..observed(0) };
+        observed.pods.truncate(1);
+        observed.sets.retain(|seat, _| seat.ordinal == 0);
+        assert_eq!(unhealthy_pod_eviction_policy(&observed), "AlwaysAllow");
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub fn preflight(
     let resources = resources(&spec, (scope == PreflightScope::SameMachine).then_some(node.present));
     only_print_version(&mut spec, resources);
     match scope {
-        PreflightScope::SameMachine => pin(&mut spec, &present, node.host),
+        PreflightScope::SameMachine => pin(&mut spec, &present, node),
         PreflightScope::AnyMachine => {
             node.volume_affinity.iter().for_each(|required| narrow_machines(&mut spec, required));
         }
@@ -144,7 +144,7 @@ fn only_print_version(spec: &mut PodSpec, resources: ResourceRequirements) {
 
 /// Keeps the pod on the machine of another one. A selector would hide the other machines from the spread
 /// constraints. But an affinity works only alone, because one pod must satisfy all its terms.
-fn pin(spec: &mut PodSpec, beside: &str, host: Option<&String>) {
+fn pin(spec: &mut PodSpec, beside: &str, node: &Surroundings<'_>) {
     let rule = spec.affinity.get_or_insert_default().pod_affinity.get_or_insert_default();
     let terms = rule.required_during_scheduling_ignored_during_execution.get_or_insert_default();
     if terms.is_empty() {
@@ -153,7 +153,9 @@ fn pin(spec: &mut PodSpec, beside: &str, host: Option<&String>) {
             label_selector: Some(labels::selector([(POD_NAME.to_owned(), beside.to_owned())].into())),
             ..PodAffinityTerm::default()
         });
-    } else if let Some(host) = host {
+    } else if let Some(host) = node.host {
+        // Without the affinity, a higher priority would preempt the other pod.
+        spec.priority_class_name.clone_from(&node.present.priority_class_name);
         keep_spread_domains(spec);
         spec.node_selector.get_or_insert_default().insert(HOST.to_owned(), host.clone());
     }

@@ -1,6 +1,6 @@
 //! The progress of a node that has not joined yet.
 
-use super::roster::Roster;
+use super::roster::{Member, Roster};
 use crate::cluster::observed::{Placement, Pod, SCHEDULING_SECONDS, Seat, Volume};
 use crate::cluster::plan::{Problem, admission, claim_size, claims};
 
@@ -27,7 +27,7 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
     let needs_machine = pod.is_unschedulable() && failed_machine(roster, seat).is_none();
     if needs_machine && observed.now - pod.created >= SCHEDULING_SECONDS {
         let mut message = format!("{name} is pending, because {}", pod.problem);
-        if excludes_machines(observed.placement(seat)) {
+        if observed.placement(seat).is_some_and(|placement| !placement.excluded_machines.is_empty()) {
             message += "; it avoids machines whose nodes have another priorityClassName, so that it preempts none: \
                         add a machine, or change only that class first";
         }
@@ -107,9 +107,7 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
     if missing.is_some_and(|missing| observed.rejection(&missing.seat, &missing.inputs).is_some()) {
         return true;
     }
-    let has_needless_exclusions =
-        excludes_machines(set.own.placement.as_ref()) && !excludes_machines(placement);
-    if has_needless_exclusions && pod.is_some_and(Pod::is_unschedulable) {
+    if has_outdated_exclusions(roster, seat, placement) {
         return true;
     }
     // Until the timeout, an autoscaler may still provide the machine that the pod asks for.
@@ -119,6 +117,14 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
         && failed_machine(roster, seat).is_none()
 }
 
-fn excludes_machines(placement: Option<&Placement>) -> bool {
-    placement.is_some_and(|placement| !placement.excluded_machines.is_empty())
+/// Whether a candidate without a machine could preempt a node, or avoids machines without need.
+fn has_outdated_exclusions(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placement>) -> bool {
+    let observed = roster.observed;
+    let [own, needed] = [observed.placement(seat), placement]
+        .map(|placement| placement.map_or_default(|placement| placement.excluded_machines.clone()));
+    // A new candidate could take the room of a node that restarts.
+    let is_scheduled =
+        |member: &Member<'_>| observed.pod(&member.seat).is_some_and(|pod| pod.machine.is_some());
+    let is_needless = needed.is_empty() && !own.is_empty() && roster.members.iter().all(is_scheduled);
+    !own.is_superset(&needed) || (is_needless && observed.pod(seat).is_some_and(Pod::is_unschedulable))
 }

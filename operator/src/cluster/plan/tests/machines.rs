@@ -109,6 +109,25 @@ fn a_new_node_with_another_priority_class_avoids_the_machines_of_the_others() {
 }
 
 #[test]
+fn a_pending_pod_gets_a_priority_class_only_together_with_its_exclusions() {
+    let mut world = World::on_machines(3);
+    world.full.extend(["m1", "m2", "m3"].map(str::to_owned));
+    world.intent.pools.push(pool("b", 1));
+    world.run(10);
+    assert!(world.pod_mut("kv-b-0-0").is_unschedulable());
+    world.intent.pools[1].priority_class = Some("database".to_owned());
+    "two".clone_into(&mut world.intent.pools[1].inputs);
+    for _ in 0..10 {
+        world.advance();
+        for pod in world.observed.pods.iter().filter(|pod| pod.priority_class.is_some()) {
+            let excluded = world.observed.placement(&pod.seat).map(|own| own.excluded_machines.len());
+            assert_eq!(excluded, Some(3), "{}", world.transcript);
+        }
+    }
+    assert!(world.observed.pods.iter().any(|pod| pod.priority_class.is_some()), "{}", world.transcript);
+}
+
+#[test]
 fn a_node_leaves_a_cordoned_machine_while_a_scale_down_is_blocked() {
     let mut world = local(4);
     world.intent.pools[0].replicas = 2;
