@@ -442,7 +442,7 @@ impl World {
         if !self.accepts(name, machine, seat, &own.inputs) || self.full.contains(name) {
             return None;
         }
-        let placement = self.placements.get(seat)?;
+        let placement = self.placements.get(seat).filter(|own| !own.excluded_machines.contains(name))?;
         let pods = || self.observed.pods.iter().filter(|pod| !pod.deleting);
         let stays = |pod: &&Pod| !placement.replaces.contains(&pod.name);
         let is_avoided = |pod: &Pod| placement.avoids.contains(&pod.name);
@@ -457,7 +457,6 @@ impl World {
             self.observed.zone(pod) == machine.zone && stays(&pod) && !is_avoided(pod) && !admits
         };
         let fits = !(self.one_per_zone && self.observed.pods.iter().any(repels))
-            && !placement.excluded_machines.contains(name)
             && placement.max_per_zone.is_none_or(|max| in_zone < max)
             && placement.max_per_machine.is_none_or(|max| on_machine < max);
         fits.then_some((in_zone, on_machine))
