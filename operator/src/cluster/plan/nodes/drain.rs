@@ -210,8 +210,8 @@ fn too_few_declared(roster: &Roster<'_>) -> Option<Problem> {
     let table = roster.view.tables.iter().max_by_key(|table| table.replicas)?;
     (roster.is_declared_too_small() && roster.members.len() > declared as usize).then(|| {
         Problem::blocked(format!(
-            "no nodes are drained: {} would remain, but a table has {} replicas (table {}); reduce the table's \
-             replicas first, or keep more nodes",
+            "the cluster does not shrink: {} would remain, but a table has {} replicas (table {}); reduce the \
+             table's replicas first, or keep more nodes",
             counted(declared, "node"),
             table.replicas,
             table.name
