@@ -204,6 +204,27 @@ mod tests {
     }
 
     #[test]
+    fn without_its_own_affinity_it_cannot_preempt_the_present_pod() {
+        let class = |name: &str| PodSpec { priority_class_name: Some(name.to_owned()), ..PodSpec::default() };
+        let node = Surroundings {
+            seat: &Seat { pool: "a".to_owned(), ordinal: 2 },
+            present: &class("low"),
+            host: Some(&"m1".to_owned()),
+            volume_affinity: None,
+            preemptible_machines: [].into(),
+            has_zones: false,
+        };
+        let mut with_affinity = class("high");
+        pin(&mut with_affinity, "kv-a-2-0", &node);
+        assert_eq!(with_affinity.priority_class_name.as_deref(), Some("high"));
+        // The term from the first call now stands for one of the user.
+        let mut with_selector = with_affinity;
+        pin(&mut with_selector, "kv-a-2-0", &node);
+        assert_eq!(with_selector.node_selector.unwrap()[HOST], "m1");
+        assert_eq!(with_selector.priority_class_name.as_deref(), Some("low"));
+    }
+
+    #[test]
     fn elsewhere_it_requests_everything_where_the_volume_can_follow() {
         let pod = preflight_at(PreflightScope::AnyMachine);
         assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["cpu"], "1000m");
