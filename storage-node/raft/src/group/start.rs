@@ -13,6 +13,7 @@ use placement::{PartitionId, ReplicaId};
 use raft_log::log_store::LogStore;
 use raft_log::type_config::log_id_of;
 use runtime::observability::metrics::Metrics;
+use runtime::seams::simulation;
 use state_machine::engine::{StateEngine, StateError};
 
 use super::leadership::Leadership;
@@ -84,6 +85,9 @@ fn config(group: PartitionId, timing: Timing) -> Config {
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
+        // A follower whose machine was set back to a snapshot must catch up again. Otherwise the leader counts
+        // entries that it lacks. In a simulation, only a bug loses an entry, and openraft reports that.
+        allow_log_reversion: Some(!simulation::is_active()),
         // `Retention` decides what is purged.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX,
