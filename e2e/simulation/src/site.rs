@@ -186,6 +186,7 @@ impl Site {
             file_system: Arc::clone(&self.file_system.borrow()),
             stores,
             startup_settings: StartupSettings::default(),
+            copy_check: None,
         };
         let node = Node::start(self.config()?, self.addresses(), began, environment).await?;
         *self.node.borrow_mut() = Arc::downgrade(&node);

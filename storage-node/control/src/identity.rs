@@ -113,6 +113,18 @@ pub enum FolderError {
          original namespace and names, or restore a backup into a cluster with empty volumes"
     )]
     OtherPod(String),
+    /// A running node has the node id of this folder.
+    #[error(
+        "the node of the data folder {path} already runs at {original}, and a copy would damage its cluster: stop \
+         that node to move it, or use an empty folder to add one",
+        path = path.display()
+    )]
+    Copy {
+        /// The folder.
+        path: PathBuf,
+        /// The peer address of the running node.
+        original: String,
+    },
     /// The folder belongs to another cluster.
     #[error("the data folder {path} belongs to cluster {mine}, not to {other}: use a separate folder for each cluster", path = path.display())]
     OtherCluster {

@@ -42,6 +42,7 @@ mod catch_up;
 mod cluster_admin;
 mod cluster_metrics;
 mod compaction_metrics;
+mod copy_check;
 pub mod databases;
 mod default_table;
 mod events;
@@ -65,6 +66,7 @@ mod wait_sampler;
 pub use admin::ReceivedCall;
 pub(crate) use calls::ClientList;
 pub use cluster_metrics::SilentNode;
+pub use copy_check::CopyCheck;
 use databases::{RocksDatabases, Storage};
 pub use member::Member;
 pub(crate) use member::MemberError;
@@ -144,6 +146,8 @@ pub struct Environment {
     pub stores: Arc<dyn OpenStore>,
     /// The settings at the start, for comparison with the cluster settings.
     pub startup_settings: StartupSettings,
+    /// None: the data folder is known to be no copy.
+    pub copy_check: Option<CopyCheck>,
 }
 
 impl Default for Environment {
@@ -154,6 +158,7 @@ impl Default for Environment {
             file_system: Arc::new(RealFileSystem),
             stores: Arc::new(RealStores),
             startup_settings: StartupSettings::default(),
+            copy_check: None,
         }
     }
 }
@@ -203,6 +208,9 @@ impl Node {
             memory_metrics::export_pools(metrics.registry(), &load.pools);
             let access = AccessControl::with_pool(config.security, Arc::clone(&load.pools.large_evaluations));
             let tls = Tls::start(&config.certificates, Arc::clone(&access));
+            if let Some(check) = environment.copy_check {
+                check.run(&folder).await?;
+            }
             let certificates = Arc::clone(&tls);
             metrics.registry().gauge_fn(
                 "trilith_certificate_expires_seconds",

@@ -12,9 +12,9 @@ use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt as _};
 use internal::peer_server::Peer;
 use internal::{
     ChangeReplicasRequest, ChangeReplicasResponse, FetchSnapshotRequest, GroupStatusRequest,
-    GroupStatusResponse, MetaCallRequest, MetaCallResponse, RegisterRequest, RegisterResponse, ReportRequest,
-    ReportResponse, SnapshotChunk, SnapshotResponse, WatchMapRequest, WatchMapResponse,
-    WatchPartitionRequest, WatchPartitionResponse,
+    GroupStatusResponse, MetaCallRequest, MetaCallResponse, PingNodeRequest, PingNodeResponse,
+    RegisterRequest, RegisterResponse, ReportRequest, ReportResponse, SnapshotChunk, SnapshotResponse,
+    WatchMapRequest, WatchMapResponse, WatchPartitionRequest, WatchPartitionResponse,
 };
 use peer_network::acceptor::{InboundConnection, PeekedConnection, accept};
 use peer_network::snapshot_fetch::SnapshotStream;
@@ -25,7 +25,7 @@ use runtime::seams::network::{Acceptor, incoming};
 use runtime::security::tls::ServerStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{Member, Node};
+use crate::{Member, Node, copy_check};
 
 /// The longest interval between two messages to a node that watches the partition map.
 const MAX_MAP_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,6 +81,11 @@ impl PeerService {
     }
 }
 
+fn node_id(bytes: &[u8]) -> Result<NodeId, Status> {
+    NodeId::from_bytes(bytes)
+        .ok_or_else(|| Status::invalid_argument("the node id must be a UUID of 16 bytes"))
+}
+
 #[tonic::async_trait]
 impl Peer for PeerService {
     async fn snapshot(
@@ -112,6 +117,21 @@ impl Peer for PeerService {
             .await
             .map(Response::new)
             .map_err(Failure::into_status)
+    }
+
+    async fn ping_node(
+        &self,
+        request: Request<PingNodeRequest>,
+    ) -> Result<Response<PingNodeResponse>, Status> {
+        let request = request.into_inner();
+        let member = self.member_of(&request.cluster)?;
+        let node = node_id(&request.node)?;
+        let address = if node == member.node {
+            self.node.addresses.peer.clone()
+        } else {
+            member.groups.peers().ping(node, copy_check::PING_TIMEOUT).await.unwrap_or_default()
+        };
+        Ok(Response::new(PingNodeResponse { address }))
     }
 
     type WatchMapStream = MapUpdateStream;
@@ -158,9 +178,7 @@ impl Peer for PeerService {
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportResponse>, Status> {
         let request = request.into_inner();
         let member = self.member_of(&request.cluster)?;
-        let Some(node) = NodeId::from_bytes(&request.node) else {
-            return Err(Status::invalid_argument("the node id must be a UUID of 16 bytes"));
-        };
+        let node = node_id(&request.node)?;
         let mut response = member.meta.record_report(node, request);
         if response.not_leader {
             response.meta_leader_address = member.meta_client.leader_address();

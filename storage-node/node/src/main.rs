@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use control::identity::{self, DataFolder};
+use control::identity;
 use control::node_settings::StartupSettings;
-use instance::{Environment, Node};
+use instance::{CopyCheck, Environment, Node};
 use proto::v1::Addresses;
 use runtime::config::{
     ADMIN_SOCKET, Action, Address, CommandLine, LoadedConfig, Machine, MemoryBudget, NodeConfig, ThisMachine,
@@ -67,9 +67,6 @@ fn start() -> anyhow::Result<()> {
     let LoadedConfig { config, node_settings, cached, cluster_settings_error, create } = configured;
     if create {
         identity::check_before_creation(&config.data)?;
-    }
-    if let Ok(namespace) = std::env::var(NAMESPACE_VARIABLE) {
-        DataFolder::open(&config.data)?.bind_to_pod(&format!("{namespace}/{}", config.name))?;
     }
     allocator::adapt_to_limit(config.memory);
     let limit = config.memory;
@@ -201,7 +198,12 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     );
     let ends_with_parent = config.exit_with_parent;
 
-    let environment = Environment { startup_settings, ..Environment::default() };
+    let copy_check = match std::env::var(NAMESPACE_VARIABLE) {
+        Ok(namespace) => CopyCheck::Pod(format!("{namespace}/{}", config.name)),
+        Err(_) => CopyCheck::Ping,
+    };
+    let environment =
+        Environment { startup_settings, copy_check: Some(copy_check), ..Environment::default() };
     let node = Node::start(config, addresses, began, environment).await.context("cannot start")?;
     // Clients can connect already, and are served once the table is ready.
     let created = if create { node.create().await } else { Ok(false) };

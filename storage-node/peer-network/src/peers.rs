@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use internal::DiskLevel;
+use internal::message::Body;
 use internal::peer_client::PeerClient;
+use internal::{DiskLevel, Ping};
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
 use runtime::admission::Load;
@@ -213,6 +214,19 @@ impl Peers {
     pub fn is_responsive(&self, node: NodeId) -> bool {
         const MAX_SILENCE: Duration = Duration::from_secs(5);
         self.shared.liveness.is_alive(node, MAX_SILENCE)
+    }
+
+    /// Pings a node that has responded recently. Returns its address if it responds again.
+    pub async fn ping(&self, node: NodeId, timeout: Duration) -> Option<String> {
+        if !self.is_responsive(node) {
+            return None;
+        }
+        let peer = self.peer(node);
+        let ping = peer.connection(ConnectionKind::Control).call(NO_ROUTE, Body::Ping(Ping {}));
+        match tokio::time::timeout(timeout, ping).await {
+            Ok(Ok(Body::Pong(_))) => self.shared.addresses.peer_address(node),
+            _ => None,
+        }
     }
 
     /// Opens connections to the other nodes.

@@ -3,7 +3,7 @@
 //! ```text
 //!   requests       invalid requests to every API
 //!   command_lines  invalid command lines
-//!   clusters       init and join with the wrong cluster
+//!   clusters       init and join with the wrong cluster, and copies of data folders
 //!   damage         damaged files that no other node can repair
 //!   repair         damaged files and failing disks in a cluster
 //!   fence          a node that must not use its data

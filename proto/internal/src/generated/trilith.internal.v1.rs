@@ -2481,6 +2481,19 @@ pub struct RegisterResponse {
     pub settings: ::core::option::Option<super::super::v1::ClusterSettings>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PingNodeRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub node: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PingNodeResponse {
+    /// The peer address at which the node has responded. Empty: it has not responded.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchMapRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster: ::prost::bytes::Bytes,
@@ -3683,6 +3696,32 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("trilith.internal.v1.Peer", "Register"));
             self.inner.unary(req, path, codec).await
         }
+        /// Pings a node from the called one. A node that starts asks this for its own id, to detect that its data
+        /// folder is a copy.
+        pub async fn ping_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PingNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PingNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/trilith.internal.v1.Peer/PingNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("trilith.internal.v1.Peer", "PingNode"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Watches the records of the meta group from a revision on. Served by the metadata leader.
         pub async fn watch_map(
             &mut self,
@@ -3876,6 +3915,15 @@ pub mod peer_server {
             request: tonic::Request<super::RegisterRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RegisterResponse>,
+            tonic::Status,
+        >;
+        /// Pings a node from the called one. A node that starts asks this for its own id, to detect that its data
+        /// folder is a copy.
+        async fn ping_node(
+            &self,
+            request: tonic::Request<super::PingNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PingNodeResponse>,
             tonic::Status,
         >;
         /// Server streaming response type for the WatchMap method.
@@ -4131,6 +4179,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RegisterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/trilith.internal.v1.Peer/PingNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct PingNodeSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::PingNodeRequest>
+                    for PingNodeSvc<T> {
+                        type Response = super::PingNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PingNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::ping_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PingNodeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

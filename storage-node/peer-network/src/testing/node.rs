@@ -204,6 +204,13 @@ impl PeerContract for Service {
         not_implemented()
     }
 
+    async fn ping_node(
+        &self,
+        _: Request<PingNodeRequest>,
+    ) -> std::result::Result<Response<PingNodeResponse>, Status> {
+        not_implemented()
+    }
+
     async fn report(
         &self,
         _: Request<ReportRequest>,

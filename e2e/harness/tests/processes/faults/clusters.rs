@@ -1,9 +1,12 @@
 //! Tests that clusters cannot be mixed up.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use e2e::network::Network;
 use e2e::{Cluster, ClusterOptions, Scenario, until};
+use internal::PingNodeRequest;
 use proto::v1::{InitRequest, JoinRequest};
 use tonic::Code;
 use trilith_client::{Client, Options, PutOptions};
@@ -114,4 +117,81 @@ async fn clusters_are_not_mixed_up() -> anyhow::Result<()> {
     scenario.log("a foreign node at a known address is ignored");
     theirs.finish()?;
     ours.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn a_copy_of_a_data_folder_does_not_start_beside_the_original() -> anyhow::Result<()> {
+    let scenario = Scenario::start("a copied data folder")?;
+    let network = Network::with_namespaces()?;
+    let mut cluster = Cluster::form(ClusterOptions { network, ..ClusterOptions::default() }).await?;
+    cluster.await_meta_voters().await?;
+    let original = 2;
+    let copy = cluster.add_stopped_node(None)?;
+    cluster.stop(original).await?;
+    let copied =
+        Command::new("cp").arg("-a").arg(cluster.data(original)?).arg(cluster.data(copy)?).status()?;
+    ensure!(copied.success(), "cp exited with {copied}");
+
+    // A node may move to another address. Its old folder is the copy then.
+    cluster.start(copy).await?;
+    let address = cluster.peer_endpoint(copy)?;
+    await_ping(&cluster, 0, copy, &address).await?;
+    let table = cluster.client()?.table("default");
+    table.put("after the copy", "1", PutOptions::default()).await?;
+    // A node that is cut off answers first, because it sends no ping.
+    let block = cluster.block(&[(1, 0), (1, copy)], "")?;
+    await_ping(&cluster, 1, copy, "").await?;
+    cluster.spawn(original, &[])?;
+    let status = cluster.await_end(original).await?;
+    let log = cluster.log_of(original)?;
+    let message = format!("already runs at {address}");
+    ensure!(!status.success() && log.contains(&message), "the node exited with {status}:\n{log}");
+    block.end()?;
+    cluster.await_health(3).await?;
+    scenario.log("the second process with a node id does not start");
+
+    // The other nodes have had a response a moment ago, but from the earlier process.
+    cluster.kill9(copy)?;
+    cluster.start(copy).await?;
+    cluster.await_health(3).await?;
+    ensure!(table.get("after the copy").await?.is_some(), "an acknowledged write is lost");
+    scenario.log("a node that restarts at once is no copy");
+
+    // The leaders know that the node had more entries than its old folder has.
+    let partition = cluster.partition_of("default", b"last").await?;
+    let applied = async |cluster: &Cluster, node| {
+        anyhow::Ok(cluster.group_at(node, partition).await?.context("the node has no replica")?.applied_index)
+    };
+    let catch_up = async |cluster: &Cluster, node| {
+        table.put("last", "1", PutOptions::default()).await?;
+        let written = applied(cluster, cluster.leader_of(partition).await?).await?;
+        until("the node catches up", async || {
+            let index = applied(cluster, node).await?;
+            ensure!(index >= written, "it has applied {index} of {written} entries");
+            Ok(())
+        })
+        .await
+    };
+    catch_up(&cluster, copy).await?;
+    cluster.stop(copy).await?;
+    cluster.start(original).await?;
+    catch_up(&cluster, original).await?;
+    scenario.log("a node that was set back catches up");
+    cluster.finish()
+}
+
+/// Waits until a node responds to the ping of another one at this address. An empty one stands for no response.
+async fn await_ping(cluster: &Cluster, from: usize, to: usize, expected: &str) -> anyhow::Result<()> {
+    until("the ping has the expected result", async || {
+        let id = cluster.id_of(to).await?.context("the node has no id")?;
+        let request = PingNodeRequest {
+            cluster: cluster.status_of(to).await?.cluster,
+            node: id.to_bytes().to_vec().into(),
+        };
+        let address = cluster.peer_at(from)?.ping_node(request).await?.into_inner().address;
+        ensure!(address == expected, "the address is {address:?}");
+        Ok(())
+    })
+    .await
 }
