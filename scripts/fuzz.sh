@@ -21,7 +21,7 @@ case $seconds in
         exit 2
         ;;
 esac
-scripts/prerequisites.sh nightly
+scripts/prerequisites.sh
 tool=$(scripts/cargo-tool.sh cargo-fuzz 0.13.1)
 
 # A separate target folder: the compiler flags differ, and builds do not block each other.
@@ -29,11 +29,10 @@ export CARGO_TARGET_DIR="$cache/fuzz-target"
 export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR
 # With the dev profile and without a sanitizer, RocksDB has the compiler flags of all other builds,
 # so that .cargo/cxx takes it from its cache. The fuzzed code has no unsafe blocks that a sanitizer
-# could check.
+# could check. Only sanitizers need nightly Rust.
 options=(--fuzz-dir e2e/fuzz --dev --sanitizer none)
 # In KiB. Without a sanitizer, libFuzzer does not notice a large allocation that is never used.
 max_memory=$((4 << 20))
-export RUSTUP_TOOLCHAIN=nightly
 targets=("$@")
 [ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(sed -n 's/^mod \(.*\);$/\1/p' e2e/fuzz/src/main.rs)
 corpus=$cache/fuzz-corpus

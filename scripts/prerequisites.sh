@@ -56,10 +56,6 @@ check() {
             local problem
             problem=$(storage-node/console/check-node.sh) || problems+=("$problem")
             ;;
-        nightly)
-            rustup run nightly rustc --version >/dev/null 2>&1 ||
-                problems+=("Nightly Rust is missing: run \`rustup toolchain install nightly\`.")
-            ;;
         arm64)
             has aarch64-linux-gnu-g++ || missing+=(g++-aarch64-linux-gnu)
             [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] ||

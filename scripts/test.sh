@@ -41,7 +41,7 @@ docker      docker
 kubernetes  cluster go python versitygw kubernetes
 upgrade     cluster go versitygw kubernetes
 torture     root ip nft
-fuzz        nightly
+fuzz
 timings     root go'
 
 # The timeout of a test process; a suite has six times as long. It only ends hangs.

@@ -49,8 +49,6 @@ jobs:
           # The part `upgrade` starts at the newest release tag.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: rustup toolchain install nightly --profile minimal
-        if: matrix.part == 'fuzz'
       - run: rustup target add aarch64-unknown-linux-gnu
         if: matrix.part == 'arm64'
       - run: .github/as-root make "test-$PART"
