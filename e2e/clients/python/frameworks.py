@@ -40,7 +40,7 @@ def await_expiry(cache, key):
 
 def documented(backend, address, actual_address):
     """Executes the code with this backend in docs/developing/frameworks.md, and returns its variables."""
-    page = pathlib.Path(__file__).parents[3] / "docs/developing/frameworks.md"
+    page = pathlib.Path(__file__).resolve().parents[3] / "docs/developing/frameworks.md"
     examples = re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
     (example,) = (example for example in examples if f'"{backend}"' in example and address in example)
     variables = {}
