@@ -37,7 +37,7 @@ prerequisites:
 
 .PHONY: run
 run: prerequisites console ## Build, and start a cluster of three nodes on this machine; Ctrl-C stops it
-	@[ -e '$(BINARIES)/trilith-node' ] || echo 'Building trilith and trilith-node. The first build takes about 15 minutes on two slow cores.'
+	@[ -e '$(BINARIES)/trilith-node' ] || echo 'Building trilith and trilith-node. The first build takes about 20 minutes on two slow cores.'
 	@cargo build --locked --package trilith-cli --package trilith-node --bins
 	@printf '\nIn another terminal, add trilith to the PATH:\n\n    export PATH="%s:$$PATH"\n\n' '$(BINARIES)'
 	@exec '$(BINARIES)/trilith' dev $(ARGS)
