@@ -438,7 +438,8 @@ impl StateEngine for RocksState {
         }
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        // `ForceOptimized` would rewrite only the first run of old files, if new ones lie between them.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         let errors = self.property(BACKGROUND_ERRORS);
         self.db.compact_range_opt(Some(&range.start), Some(&range.end), &options);
         // The bindings do not return the result of a compaction.

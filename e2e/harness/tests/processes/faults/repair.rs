@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use e2e::cluster::DiskFault;
 use e2e::commands::{CommandResult, trilith};
 use e2e::workload::{Load, RunningLoad, check_history};
-use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data, files, limit, replicas};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data, files, limit, replicas, until};
 use proto::v1::problem::Kind;
 use proto::v1::{NodeState, Problem};
 use trilith_client::Client;
@@ -199,9 +199,17 @@ impl Test {
 
     /// Inverts a byte, and returns the name of the file.
     async fn damage(&mut self, target: Target) -> anyhow::Result<String> {
+        let state = self.cluster.data(NODE)?.join("state");
+        let inputs = files::with_extension(&state, "sst")?;
         // Afterwards, all data is in the last level, and no compaction is due.
         self.compact().await?.success()?;
-        let state = self.cluster.data(NODE)?.join("state");
+        // An iterator can keep an obsolete file, whose damage nothing would find.
+        until("the inputs of the compaction are deleted", async || {
+            let left: Vec<_> = inputs.iter().filter(|file| file.exists()).collect();
+            ensure!(left.is_empty(), "these are left: {left:?}");
+            Ok(())
+        })
+        .await?;
         let needs_start = matches!(target, Target::Manifest | Target::LogSegment);
         if needs_start || target == Target::Level0 {
             // A node flushes its memtable when it stops.
