@@ -134,8 +134,11 @@ async fn a_node_whose_reads_fail_stays_up_and_recovers() -> anyhow::Result<()> {
     let mut test = Test::start("failing reads", options, 8).await?;
     test.compact().await?.success()?;
     test.cluster.set_disk(NODE, Some((DiskFault::ReadFails, 0)))?;
-    let items = replicas::scan_node(&test.cluster, NODE, BULK).await?.len();
-    ensure!(items == test.items, "the scan that meets the errors returns {items} items");
+    match replicas::scan_node(&test.cluster, NODE, BULK).await.map(|items| items.len()) {
+        Ok(items) => ensure!(items == test.items, "the scan that meets the errors returns {items} items"),
+        // This scan has no retries, and the node can restart before it ends, to open its database again.
+        Err(error) => ensure!(test.restarts()? > 0, "{error:#}"),
+    }
     test.await_named("Input/output error").await?;
     let writes = test.load.history.counts().acknowledged;
     limit::until("writes continue", MAX_DETECTION_TIME, async || {
@@ -203,7 +206,7 @@ impl Test {
         let inputs = files::with_extension(&state, "sst")?;
         // Afterwards, all data is in the last level, and no compaction is due.
         self.compact().await?.success()?;
-        // An iterator can keep an obsolete file, whose damage nothing would find.
+        // Nothing would find the damage of a file that is obsolete, or that compactions skip.
         until("the inputs of the compaction are deleted", async || {
             let left: Vec<_> = inputs.iter().filter(|file| file.exists()).collect();
             ensure!(left.is_empty(), "these are left: {left:?}");
