@@ -115,8 +115,8 @@ pub enum FolderError {
     OtherPod(String),
     /// A running node has the node id of this folder.
     #[error(
-        "the node of the data folder {path} already runs at {original}, and a copy would damage its cluster: stop \
-         that node to move it, or use an empty folder to add one",
+        "the node of the data folder {path} already runs at {original}, and a copy would damage its cluster: use \
+         an empty folder to add a node, or stop that node and copy its folder again to move it",
         path = path.display()
     )]
     Copy {
