@@ -13,8 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use internal::message::Body;
-use internal::{DiskLevel, Ping, Pong};
+use internal::{DiskLevel, Pong};
 use parking_lot::Mutex;
 use placement::NodeId;
 use raft_log::type_config::StoredMembership;
@@ -23,9 +22,8 @@ use runtime::seams::{clock, random};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::connection::ConnectionKind;
 use super::leader_lease::is_quorum;
-use super::peers::{NO_ROUTE, Peers};
+use super::peers::Peers;
 
 /// The round trip to a node is the shortest among this number of pings. Longer ones have waited for a processor.
 const ROUND_TRIP_SAMPLES: usize = 16;
@@ -317,11 +315,7 @@ pub async fn ping_peers(peers: Arc<Peers>, period: Duration, timeout: Duration) 
             if liveness.begin_ping(peer.node()) {
                 tokio::spawn(async move {
                     let sent = clock::now();
-                    let ping = peer.connection(ConnectionKind::Control).call(NO_ROUTE, Body::Ping(Ping {}));
-                    let pong = match liveness.await_ping(peer.node(), timeout, period, ping).await {
-                        Some(Ok(Body::Pong(pong))) => Some(pong),
-                        _ => None,
-                    };
+                    let pong = liveness.await_ping(peer.node(), timeout, period, peer.ping()).await.flatten();
                     if pong.is_some() && peer.is_unresponsive(Duration::ZERO) {
                         peer.end_backoff();
                     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use internal::message::Body;
 use internal::peer_client::PeerClient;
-use internal::{DiskLevel, Ping};
+use internal::{DiskLevel, Ping, Pong};
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
 use runtime::admission::Load;
@@ -221,12 +221,8 @@ impl Peers {
         if !self.is_responsive(node) {
             return None;
         }
-        let peer = self.peer(node);
-        let ping = peer.connection(ConnectionKind::Control).call(NO_ROUTE, Body::Ping(Ping {}));
-        match tokio::time::timeout(timeout, ping).await {
-            Ok(Ok(Body::Pong(_))) => self.shared.addresses.peer_address(node),
-            _ => None,
-        }
+        tokio::time::timeout(timeout, self.peer(node).ping()).await.ok().flatten()?;
+        self.shared.addresses.peer_address(node)
     }
 
     /// Opens connections to the other nodes.
@@ -302,6 +298,14 @@ impl Peer {
             ConnectionKind::Log => &self.log,
             ConnectionKind::Control => &self.control,
             ConnectionKind::Operations => &self.operations,
+        }
+    }
+
+    /// Sends one ping, without a timeout. Returns nothing if the connection fails.
+    pub(super) async fn ping(&self) -> Option<Pong> {
+        match self.control.call(NO_ROUTE, Body::Ping(Ping {})).await {
+            Ok(Body::Pong(pong)) => Some(pong),
+            _ => None,
         }
     }
 
