@@ -84,11 +84,8 @@ async fn damage_that_a_read_or_a_compaction_finds_is_repaired() -> anyhow::Resul
     let mut test = Test::start("repair without a scrub", ClusterOptions::default(), 8).await?;
     for target in [Target::DataBlock, Target::Blob] {
         let file = test.damage(target).await?;
-        match replicas::scan_node(&test.cluster, NODE, BULK).await.map(|items| items.len()) {
-            Ok(items) => ensure!(items == test.items, "the scan that finds the damage returns {items} items"),
-            // This scan has no retries, and the node restarts to remove a blob file.
-            Err(error) => ensure!(target == Target::Blob, "{error:#}"),
-        }
+        // The node restarts to remove a blob file.
+        test.check_scan(target == Target::Blob).await?;
         // RocksDB does not name a blob file that fails its checksum.
         test.await_named(if target == Target::Blob { "Corruption" } else { &file }).await?;
         test.await_repair().await?;
@@ -134,11 +131,8 @@ async fn a_node_whose_reads_fail_stays_up_and_recovers() -> anyhow::Result<()> {
     let mut test = Test::start("failing reads", options, 8).await?;
     test.compact().await?.success()?;
     test.cluster.set_disk(NODE, Some((DiskFault::ReadFails, 0)))?;
-    match replicas::scan_node(&test.cluster, NODE, BULK).await.map(|items| items.len()) {
-        Ok(items) => ensure!(items == test.items, "the scan that meets the errors returns {items} items"),
-        // This scan has no retries, and the node can restart before it ends, to open its database again.
-        Err(error) => ensure!(test.restarts()? > 0, "{error:#}"),
-    }
+    // The node restarts to open its database again.
+    test.check_scan(true).await?;
     test.await_named("Input/output error").await?;
     let writes = test.load.history.counts().acknowledged;
     limit::until("writes continue", MAX_DETECTION_TIME, async || {
@@ -250,6 +244,20 @@ impl Test {
     /// How often the node has restarted by itself.
     fn restarts(&self) -> anyhow::Result<usize> {
         Ok(self.cluster.log_of(NODE)?.matches("must be opened again: restarting").count())
+    }
+
+    /// A scan on the damaged node must return all items. It is repeated only if a restart has ended it.
+    async fn check_scan(&self, may_restart: bool) -> anyhow::Result<()> {
+        let scan = async || replicas::scan_node(&self.cluster, NODE, BULK).await;
+        let restarts = self.restarts()?;
+        let items = match scan().await {
+            Err(_) if may_restart && self.restarts()? > restarts => {
+                until("the node scans again", scan).await?
+            }
+            result => result?,
+        };
+        ensure!(items.len() == self.items, "the node returns {} of {} items", items.len(), self.items);
+        Ok(())
     }
 
     async fn problems(&self) -> anyhow::Result<Vec<Problem>> {
