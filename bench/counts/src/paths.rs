@@ -40,6 +40,8 @@ use state_machine::partition::{Descriptor, PartitionState};
 pub const OPERATIONS: u64 = 1000;
 /// The number of operations per batch, where a node batches them into a log entry or a frame.
 const BATCH_SIZE: usize = 50;
+/// mimalloc extends the free list of a page by at most this much.
+const MIMALLOC_EXTENSION_BYTES: usize = 8 << 10;
 const JSON: &[u8] =
     br#"{"name":"Ada","address":{"city":"London","zip":"N1"},"tags":["a","b","c"],"age":36,"note":"a b c d e f g"}"#;
 
@@ -73,17 +75,29 @@ fn measured(work: impl FnOnce()) {
     work();
 }
 
+/// Counts the instructions of some work, with the free lists of a process that has run for a while.
+///
+/// mimalloc extends a new page by a random number of blocks. If only one of them is free, each
+/// allocation takes the slow path, which costs 125 instructions more.
+fn warm_up_and_measure(work: impl FnOnce()) {
+    for size in (8..=MIMALLOC_EXTENSION_BYTES).step_by(8) {
+        let block_count = 4 * MIMALLOC_EXTENSION_BYTES / size;
+        drop(black_box(vec![vec![1_u8; size]; block_count]));
+    }
+    measured(work);
+}
+
 /// Counts a thousand single operations. One uncounted operation runs first, for one-time
 /// initialization.
 fn each(mut operation: impl FnMut(usize)) {
     operation(0);
-    measured(|| (0..OPERATIONS as usize).for_each(operation));
+    warm_up_and_measure(|| (0..OPERATIONS as usize).for_each(operation));
 }
 
 /// Counts a thousand operations in batches. One uncounted batch runs first.
 fn gathered(mut operations: impl FnMut(usize)) {
     operations(0);
-    measured(|| (1..=OPERATIONS as usize / BATCH_SIZE).for_each(operations));
+    warm_up_and_measure(|| (1..=OPERATIONS as usize / BATCH_SIZE).for_each(operations));
 }
 
 fn key(number: usize) -> Bytes {
@@ -306,7 +320,7 @@ fn item_scanned() {
     let scan =
         || scan_page(&*engine, &owned, &request, clocks).expect("reads from memory succeed").items.len();
     assert_eq!(scan() as u64, OPERATIONS);
-    measured(|| {
+    warm_up_and_measure(|| {
         black_box(scan());
     });
 }
