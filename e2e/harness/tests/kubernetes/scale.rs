@@ -26,8 +26,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let auditor = stage.start_auditor("orders", &checker);
 
     let wide = scale_up(stage, &mut orders, &checker).await?;
-    // An existing cluster may have no zones.
-    if std::env::var("TRILITH_CLUSTER").as_deref() != Ok("existing") {
+    if are_zones_known(stage).await? {
         check_zones(stage, &wide).await?;
     }
     cancel_scale_down(stage, &mut orders, &checker, &wide).await?;
@@ -38,6 +37,15 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.record("writes", verdict.report.acknowledged);
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
     Ok(())
+}
+
+/// An existing cluster may have no zones. Kubernetes can copy them to the labels of pods since 1.33.
+async fn are_zones_known(stage: &Stage) -> anyhow::Result<bool> {
+    if std::env::var("TRILITH_CLUSTER").as_deref() == Ok("existing") {
+        return Ok(false);
+    }
+    let version = stage.kube.client.apiserver_version().await?;
+    Ok(version.minor.trim_end_matches('+').parse::<u32>()? >= 33)
 }
 
 /// Each node must know the zone of its machine. Otherwise `check_balance` would not check zones.
