@@ -22,9 +22,17 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 
     let lost = checker.cluster().await?.node(POD).context("there is no such node")?.id.clone();
     let claim = stage.api::<PersistentVolumeClaim>().get(CLAIM).await?.uid();
+    // If the operator saw the deleted claim while the node still ran, it would add a node with another name.
+    stage.kube.stop_operator().await?;
     stage.delete::<PersistentVolumeClaim>(CLAIM).await?;
     stage.delete::<Pod>(POD).await?;
     stage.log(format_args!("{CLAIM} and {POD} are deleted"));
+    let is_new = |found: &PersistentVolumeClaim| {
+        ensure!(found.uid() != claim, "it is the old claim");
+        Ok(())
+    };
+    stage.await_check("the claim is recreated", CLAIM, is_new).await?;
+    stage.ensure_operator().await?;
     let began = Instant::now();
     let (fresh, held) = await_successor(&checker, POD, &lost).await?;
     stage.record_since("replaced after", began);
