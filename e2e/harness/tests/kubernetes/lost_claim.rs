@@ -24,6 +24,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let claim = stage.api::<PersistentVolumeClaim>().get(CLAIM).await?.uid();
     // If the operator saw the deleted claim while the node still ran, it would add a node with another name.
     stage.kube.stop_operator().await?;
+    let began = Instant::now();
     stage.delete::<PersistentVolumeClaim>(CLAIM).await?;
     stage.delete::<Pod>(POD).await?;
     stage.log(format_args!("{CLAIM} and {POD} are deleted"));
@@ -33,7 +34,6 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     };
     stage.await_check("the claim is recreated", CLAIM, is_new).await?;
     stage.ensure_operator().await?;
-    let began = Instant::now();
     let (fresh, held) = await_successor(&checker, POD, &lost).await?;
     stage.record_since("replaced after", began);
     stage.await_settled("orders").await?;
