@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 
 /// Unrelated changes affect what the compiler inlines. In the history of `counts.txt`, `redis-request`
-/// rose by 2.8 % and `item-bytes` by 7.0 % without a change of their code.
+/// rose by 2.8 % without a change of its code.
 const TOLERANCE_PERCENT: f64 = 8.0;
 const HEAD: &str =
     "# Instructions per operation, counted by `make counts` and written by `make counts ARGS=record`.\n";
