@@ -9,6 +9,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -19,12 +20,12 @@ use internal::{Cursor, QueryCursor};
 use json::projection::MAX_OVERLAPPING_PATHS;
 use prost::Message as _;
 use proto::v1::{
-    BeginWatch, CreateTableRequest, IndexSettings, IndexType, Interest, PutRequest, QueryRequest,
-    QueryResponse, ScanRequest, WatchResponse,
+    BeginWatch, CreateTableRequest, IndexSettings, IndexType, IndexValues, Interest, PutRequest,
+    QueryRequest, QueryResponse, Reason, ScanRequest, WatchResponse, query_request,
 };
 use router::watch::Watch;
 use runtime::config::MAX_KEY_SIZE;
-use runtime::memory::Pool;
+use runtime::memory::{Pool, Purpose, UserId};
 use runtime::observability::Protocol;
 use runtime::seams::simulation;
 use tempfile::TempDir;
@@ -153,6 +154,34 @@ fn the_events_of_a_clear_are_merged_for_a_watch_with_many_interests() {
     });
     let slots: Vec<_> = events.iter().map(|event| event.first_slot..=event.last_slot).collect();
     assert_eq!(slots, [0..=255, 256..=511, 512..=767, 768..=16383]);
+}
+
+/// A read on another thread waits for memory of the pool `reads`. So only a worker thread can serve a page
+/// while that pool is full.
+#[test]
+fn a_worker_thread_reads_no_page_of_many_index_ranges() {
+    let cluster = Cluster::start();
+    cluster.add_small_items("own/");
+    let query = |ranges: usize, timeout| {
+        let values = (0..ranges).map(|value| value.to_string()).collect();
+        let request = QueryRequest {
+            table: TABLE.to_owned(),
+            index: INDEX.to_owned(),
+            which: Some(query_request::Which::AnyOf(IndexValues { values })),
+            limit: 100,
+            ..QueryRequest::default()
+        };
+        let context = cluster.operations.context(timeout);
+        let page = cluster.runtime.block_on(cluster.operations.query(&context, &request));
+        page.map(|page| page.items.len()).map_err(|failure| failure.reason())
+    };
+    assert_eq!(query(50, TIMEOUT), Ok(50));
+
+    let reads = &cluster.node.admission.pools.reads;
+    let holder = UserId::SYSTEM.holder(Purpose::Peers);
+    let _whole_pool = cluster.runtime.block_on(reads.reserve(holder, reads.capacity()));
+    assert_eq!(query(2, TIMEOUT), Ok(2));
+    assert_eq!(query(50, Duration::from_millis(200)), Err(Reason::DeadlineExceeded));
 }
 
 /// Continues after the longest key of any node. A cursor has only a checksum.
