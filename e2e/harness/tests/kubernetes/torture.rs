@@ -86,7 +86,9 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     evidence::write(&evidence::results_folder(), "memory.csv", &memory.csv());
     verdicts.record(stage, "memory", memory.verdict());
     // Faults may fail requests.
-    application.stop(stage, &mut verdicts).await;
+    for error in application.stop(stage, &mut verdicts).await {
+        stage.log(format_args!("a request failed: {error}"));
+    }
     let restored = check_restore(&application).await;
     verdicts.record(stage, "restored", restored);
     verdicts.check()
