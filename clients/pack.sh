@@ -25,6 +25,8 @@ pack_python() {
     cp -R --dereference . "$work/sdist"
     # The wheel is built from the sdist, which proves that the sdist is complete.
     "$work/python/bin/python" -m build --outdir "$out" "$work/sdist"
+    # flit renames a temporary file, which only its owner can read.
+    chmod 644 "$out"/*.whl
 }
 
 pack_typescript() {
